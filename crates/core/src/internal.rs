@@ -1,5 +1,4 @@
-//! Items that Quorate's own crates share. They are not public API: no other crate re-exports them, and
-//! they can change in any release.
+//! Items of private modules that Quorate's other crates need.
 
 pub use crate::{
     access::{
@@ -13,8 +12,8 @@ pub use crate::{
                 reported_disks, store_capacity,
             },
             facts::{
-                Presence, exclude, has_presences, is_excluded, last_backup_ms, limit_prefix,
-                presence, refuse_write, report_backup, report_disk, report_memory, report_presence,
+                Presence, exclude, is_excluded, last_backup_ms, limit_prefix, presence,
+                refuse_write, report_backup, report_disk, report_memory, report_presence,
                 reported_memory,
             },
             prefix_quotas, record_bytes,
@@ -26,7 +25,7 @@ pub use crate::{
         invisible::invisible_character,
         units::{parse_bytes, parse_named},
     },
-    cluster::{action::MemberAction, setting::table::SettingTable},
+    cluster::action::MemberAction,
     dataflow::{
         apply::definition::{changes_options, define_network},
         definition::validate::{
@@ -60,13 +59,6 @@ pub fn needed_range(need: &crate::Need) -> Option<&crate::KeyRange> {
     need.range.as_ref()
 }
 
-/// Returns all settings in effect, including those that [`Settings`](crate::Settings) has no field
-/// for.
-#[must_use]
-pub fn setting_table(state: &crate::State) -> &SettingTable {
-    &state.settings
-}
-
 /// Returns whether a small command at `time_ms` may push a large event out of the history, or turn
 /// it into a gap, which takes long.
 #[must_use]
@@ -83,12 +75,8 @@ pub fn may_trim_much(state: &crate::State, time_ms: u64) -> bool {
     })
 }
 
-/// All kinds that are visible to clients, in key order.
-pub const KINDS: [crate::Kind; crate::store::kind::KINDS.len()] = crate::store::kind::KINDS;
-
 /// What owners report about their partitions.
 pub mod status {
-    pub use crate::base::level::{WITH_BREAKERS, WITH_HEARTBEATS};
     pub use crate::registry::status::{
         Abilities, ERROR_BYTES_MAX, REPORTS_MAX, Report, error_text, is_release_known, of_partition,
     };
@@ -101,7 +89,6 @@ pub mod lease {
         Use, covers, is_lease, removed_units, status_of, tenant_of, union, unit_variables,
         units_of, waits_for_grant,
     };
-    pub use crate::base::level::WITH_JOBS;
 }
 
 /// Links between workers.
@@ -135,7 +122,7 @@ pub mod gaps {
 
 /// What a restored or recovered cluster asks of a state.
 pub mod restore {
-    pub use crate::base::{id::RESTORE_EPOCH_MAX, level::WITH_SWITCHES};
+    pub use crate::base::id::RESTORE_EPOCH_MAX;
     pub use crate::cluster::restore::{
         leases::{
             Lease, UNKNOWN_TTL_MS, Waits, has_bound_keys, holders_ttl_ms, restored_with_keys,
@@ -192,9 +179,9 @@ pub mod policy {
                 PROBATION_CRASHES, PartitionFacts, PolicyCommand, PolicyRecord, PolicyStep,
                 Purpose, SUSPECT_CRASHES, Share, Standing, StateLoss, Suspect, WARM_UP_LABEL,
                 active, breaker, continuity, cordons, digest, due, expects_worker,
-                has_announced_stop, has_gate, is_cordoned, is_enabled, is_owed, is_served,
-                is_stopping, is_warming_up, lifetime, needs_gate, needs_room, of_partition,
-                of_partitions, of_partitions_where, plans_shares, serves_any, share_of, suspects,
+                has_announced_stop, is_cordoned, is_enabled, is_owed, is_served, is_stopping,
+                is_warming_up, lifetime, needs_gate, needs_room, of_partition, of_partitions,
+                of_partitions_where, plans_shares, serves_any, share_of, suspects,
             },
         },
     };
@@ -212,9 +199,9 @@ pub mod policy {
 pub mod deployment {
     pub use crate::dataflow::deployment::{
         AWAITED_CALLER, DRAIN, DRAINED, Deployment, Found, PendingDefinition, STOP, below,
-        callers_prefix, confirmations_prefix, counted_up_to, deploy_prefix, find, has_deployments,
-        has_fired, journal_key, lock_key, orders_prefix, paths_key, pause_key, pending_key,
-        source_id, two_numbers,
+        callers_prefix, confirmations_prefix, counted_up_to, deploy_prefix, find, has_fired,
+        journal_key, lock_key, orders_prefix, paths_key, pause_key, pending_key, source_id,
+        two_numbers,
     };
 }
 

@@ -61,11 +61,11 @@ impl Reporter {
     async fn reconcile(&mut self, bytes: u64) -> bool {
         let own = DiskBudget::new(self.store.member_id(), bytes);
         let previous = self.previous.replace(bytes);
+        if !self.store.is_serving() {
+            return false;
+        }
         let (reported, is_voter, majority, used) = {
             let view = self.store.view();
-            if view.state.admits(&report_disk(own.member, None)).is_err() {
-                return false;
-            }
             let in_state = reported_disks(&view.state).find(|it| it.member == own.member);
             let unseen = self.sent.filter(|(_, index)| *index > view.index).map(|(bytes, _)| bytes);
             let reported = unseen.or(in_state.map(|it| it.bytes));

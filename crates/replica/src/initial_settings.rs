@@ -7,14 +7,10 @@
 
 use std::time::Duration;
 
-use quorate_core::{Request, RestoreEpoch, internal::setting_table};
+use quorate_core::{Command, KeyRange, Kind, Origin, Precondition, Request, RestoreEpoch, Test};
 use tokio::time::{Instant, sleep};
 
-use crate::{
-    config::InitialSettings,
-    outcome::Freshness,
-    store::{Store, initial_settings_origin},
-};
+use crate::{config::InitialSettings, outcome::Freshness, store::Store};
 use quorate_platform::log;
 
 /// Timeout of one attempt.
@@ -28,18 +24,16 @@ pub(crate) async fn run(store: Store, initial: InitialSettings, new: bool) {
     // A cluster that was restored from a backup does not get the defaults of a new one.
     let is_restored = store.view().state.identity().restore_epoch != RestoreEpoch(0);
     let begins_with = if is_restored { initial.clone() } else { initial.of_new_cluster() };
-    if let Some(command) = begins_with.command().filter(|_| new) {
-        // A new cluster starts at the first release's feature level. A setting that was added later
-        // would be rejected, with the whole transaction, until the leader has raised the level.
-        if store.view().state.admits(&command).is_err() {
-            log::info!(needed = %command.since(), "the initial settings wait for a feature level");
-            while store.view().state.admits(&command).is_err() {
-                sleep(BACKOFF).await;
-            }
+    if let Some(mut command) = begins_with.command().filter(|_| new) {
+        // Every founder sends its settings without reading first, and only the first may take effect.
+        if !is_restored && let Command::Transaction(transaction) = &mut command {
+            let target = KeyRange::all(Kind::Setting);
+            transaction.preconditions = vec![Precondition { target, test: Test::Absent }];
         }
-        let request = Request { origin: initial_settings_origin(), ..Request::from(command) };
+        let origin = Origin::new("configuration", "initial settings of the cluster");
+        let request = Request { origin, ..Request::from(command) };
         loop {
-            match store.propose(request.clone(), Instant::now() + TIMEOUT).await {
+            match store.propose_early(request.clone(), Instant::now() + TIMEOUT).await {
                 Ok(committed) => {
                     if let Err(rejection) = committed.outcome.result {
                         log::error!(%rejection, "the initial settings were refused");
@@ -62,7 +56,7 @@ pub(crate) async fn run(store: Store, initial: InitialSettings, new: bool) {
             Err(_) => sleep(BACKOFF).await,
         }
     };
-    for (setting, configured, in_force) in initial.differing(setting_table(&view.state)) {
+    for (setting, configured, in_force) in initial.differing(view.state.settings()) {
         log::warn!(
             setting,
             configured,

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use quorate_core::{
     MemberId, Origin, Request,
-    internal::{check_memory, has_presences, report_memory, reported_memory},
+    internal::{check_memory, report_memory, reported_memory},
 };
 use quorate_platform::{
     log,
@@ -40,8 +40,8 @@ pub fn limit(configured: Option<u64>) -> MemoryLimit {
 }
 
 /// Shrinks buffers to fit a small limit. One that is configured above its default stays as it is.
-pub fn fit_buffers(mut config: Config, configured: Option<u64>) -> Config {
-    let affordable = (limit(configured).bytes / MEMORY_PER_BUFFER_BYTE).max(1 << 20);
+pub fn fit_buffers(mut config: Config) -> Config {
+    let affordable = (limit(config.node.memory_bytes).bytes / MEMORY_PER_BUFFER_BYTE).max(1 << 20);
     let fit = |bytes: u64, default| if bytes > default { bytes } else { bytes.min(affordable) };
     let (Config { storage, raft, .. }, default) = (&mut config, Storage::default());
     storage.cache_bytes = fit(storage.cache_bytes, default.cache_bytes);
@@ -80,16 +80,11 @@ fn next_report(
     leads: bool,
 ) -> Result<Option<(MemberId, Option<u64>)>, String> {
     let state = &view.state;
-    // Learners of older releases report, and would repeat a report that is removed.
-    let learners = || {
-        let ids = view.membership.membership().non_write_voter_ids().map(MemberId);
-        ids.filter(|_| has_presences(state))
-    };
+    let learners = || view.membership.membership().non_write_voter_ids().map(MemberId);
     if learners().any(|learner| learner == me) {
         return check_memory(state, bytes).map(|()| None);
     }
-    let is_admitted = state.admits(&report_memory(me, Some(bytes))).is_ok();
-    if is_admitted && reported_memory(state, me) != Some(bytes) {
+    if reported_memory(state, me) != Some(bytes) {
         return Ok(Some((me, Some(bytes))));
     }
     let former = learners().find(|learner| leads && reported_memory(state, *learner).is_some());
@@ -131,7 +126,8 @@ mod tests {
     fn buffers_fit_a_small_limit_unless_they_were_raised() {
         let mut config = Config::new(MemberId(1), "data", Cluster::default());
         config.raft.checkpoint_bytes = 1 << 40;
-        let Config { storage, raft, .. } = fit_buffers(config, Some(64 << 20));
+        config.node.memory_bytes = Some(64 << 20);
+        let Config { storage, raft, .. } = fit_buffers(config);
         assert_eq!((storage.cache_bytes, storage.tail_bytes_max), (2 << 20, 2 << 20));
         assert_eq!(raft.checkpoint_bytes, 1 << 40);
     }

@@ -9,12 +9,12 @@
 //! member evaluates the same policy to know whether a change is due. So a rolling restart keeps the
 //! quorum if it stops one member at a time, and waits for readiness before it stops the next.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures::FutureExt as _;
 use quorate_core::{
-    Level, MemberId, Origin, Request,
-    internal::{Presence, has_presences, presence, report_presence},
+    MemberId, Origin, Request,
+    internal::{Presence, presence, report_presence},
 };
 use quorate_storage::View;
 use tokio::time::{Instant, sleep, timeout};
@@ -34,7 +34,6 @@ use crate::{
 use quorate_platform::log;
 
 /// What a member waits for. Each text completes "waiting for".
-const LEVEL: &str = "the leader to raise the feature level";
 const VOTE: &str = "the leader to reassign a vote";
 const STOPPING: &str = "its shutdown";
 
@@ -73,7 +72,10 @@ impl Lifecycle {
             let mut starting = std::pin::pin!(self.start());
             while timeout(LOG_INTERVAL, &mut starting).await.is_err() {
                 let pending = self.store.pending().borrow().unwrap_or_default();
-                log::warn!("not ready yet; waiting for {pending}");
+                match self.store.refused_peer() {
+                    Some(reason) => log::warn!("not ready yet: {reason}"),
+                    None => log::warn!("not ready yet; waiting for {pending}"),
+                }
             }
             self.set_pending(None);
             loop {
@@ -112,7 +114,7 @@ impl Lifecycle {
 
         let responding = self.responding().await;
         let voters: Vec<_> = self.store.view().membership.voter_ids().map(MemberId).collect();
-        let staying = voters.iter().filter(|id| **id != me && responding.contains_key(id));
+        let staying = voters.iter().filter(|id| **id != me && responding.contains(id));
         voters.contains(&me) && 2 * staying.count() <= voters.len()
     }
 
@@ -143,10 +145,6 @@ impl Lifecycle {
         if self.seeds.is_none() {
             return;
         }
-        self.set_pending(Some(LEVEL));
-        while self.is_level_due().await {
-            sleep(RETRY_INTERVAL).await;
-        }
         self.set_pending(Some(VOTE));
         let before = presence(&self.store.view().state, self.me());
         let is_new = matches!(before, None | Some(Presence::Running { is_new: true, .. }));
@@ -162,7 +160,7 @@ impl Lifecycle {
         let voters: Vec<u64> = view.membership.voter_ids().collect();
         let has_quorum = 2 * voters.iter().filter(|id| !is_stopped(**id)).count() > voters.len();
         let is_fixed_voter = self.seeds.is_none() && voters.contains(&self.me().get());
-        if !has_quorum || is_fixed_voter || !has_presences(&view.state) {
+        if !has_quorum || is_fixed_voter || !self.store.is_serving() {
             return;
         }
         self.report(Some(Presence::Stopped)).await;
@@ -182,7 +180,7 @@ impl Lifecycle {
     async fn report(&self, wanted: Option<Presence>) {
         loop {
             let view = self.store.view();
-            if !has_presences(&view.state) || presence(&view.state, self.me()) == wanted {
+            if presence(&view.state, self.me()) == wanted {
                 return;
             }
             drop(view);
@@ -197,18 +195,6 @@ impl Lifecycle {
         }
     }
 
-    /// Whether the leader is about to raise the level, which reports need.
-    async fn is_level_due(&self) -> bool {
-        let view = self.store.view();
-        if has_presences(&view.state) {
-            return false;
-        }
-        let (in_force, count) = (view.state.level(), view.membership.nodes().count());
-        drop(view);
-        let levels = self.responding().await;
-        levels.len() == count && levels.values().all(|level| *level > in_force)
-    }
-
     /// Whether this member has the given standing, and the leader is going to change the voters.
     async fn is_change_due(&self, standing: Standing) -> bool {
         let (view, me) = (self.store.view(), self.me());
@@ -220,15 +206,15 @@ impl Lifecycle {
         let has_learners = view.membership.membership().non_write_voter_ids().next().is_some();
         let responding = if has_learners { Some(self.responding().await) } else { None };
         let Some(leader) = self.store.status().leader else { return true };
-        let responds = |id| responding.as_ref().is_none_or(|all| all.contains_key(&id));
+        let responds = |id| responding.as_ref().is_none_or(|all| all.contains(&id));
         let (asked, view) = (view, self.store.view());
         let Some(seeds) = &self.seeds else { return false };
         view.membership.log_id() != asked.membership.log_id()
             || changes_voters(&view, seeds, (me, leader), responds).await
     }
 
-    /// The members that respond, with the level that each supports.
-    async fn responding(&self) -> BTreeMap<MemberId, Level> {
+    /// The members that respond.
+    async fn responding(&self) -> BTreeSet<MemberId> {
         let members = {
             let (view, me) = (self.store.view(), self.me());
             let mut members = members::list(&view);
@@ -240,8 +226,7 @@ impl Lifecycle {
         // Handles that were kept would leave every pair of members connected.
         let others = OtherMembers::new(&self.store);
         let responses = others.ask(&members, false, self.store.contact_max()).await;
-        let levels = responses.into_iter().map(|(id, it)| (id, Level::told(it.level)));
-        levels.chain([(self.me(), self.store.level_known())]).collect()
+        responses.into_keys().chain([self.me()]).collect()
     }
 
     fn set_pending(&self, pending: Option<&'static str>) {

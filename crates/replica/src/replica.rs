@@ -117,7 +117,6 @@ pub struct Replica {
     acknowledgements: Arc<Acknowledgements>,
     deliveries: Arc<Deliveries>,
     /// Time without a message after which the leader counts as failed.
-    silence_max: Duration,
     fatal: watch::Sender<Option<Fatal>>,
     /// `None`: this member has no seeds, and its id is configured.
     seeded: Option<SeededMember>,
@@ -164,7 +163,6 @@ impl Replica {
             (environment.transport.clone(), Arc::new(Directory::default()));
         environment.transport = Arc::new(Located::new(transport.clone(), directory.clone()));
         Self {
-            silence_max: config.raft.silence_max(),
             config,
             environment,
             transport,
@@ -184,11 +182,6 @@ impl Replica {
             fatal,
             seeded: None,
         }
-    }
-
-    /// Applies `raft.silence_ms_max`, if it is set.
-    pub fn set_silence(&mut self, silence_ms_max: Option<u64>) {
-        self.silence_max = silence_ms_max.map_or(self.silence_max, Duration::from_millis);
     }
 
     /// Returns the service that peers call. Serve it before calling [`Replica::join`].
@@ -347,6 +340,7 @@ impl Replica {
             confirmed: self.learned.confirmed.clone(),
             notices: self.learned.notices.clone(),
             rivals: parts.rivals.clone(),
+            old_peers: parts.members.old_peers.clone(),
             initial: founders.unwrap_or(&self.config.cluster.initial_members).clone(),
             call_timeout: self.config.raft.call_max(),
         };

@@ -12,7 +12,7 @@ mod separate;
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc, OnceLock,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -41,7 +41,7 @@ use crate::{
         acknowledgements::Acknowledgements,
         contact::Contact,
         deliveries::Deliveries,
-        membership::{Members, is_before_first_raise, rivals::Rivals},
+        membership::{Members, rivals::Rivals},
         proposer::{Answer, Origin, Proposer},
         reads::Reads,
         responses::in_contact,
@@ -62,15 +62,6 @@ pub(crate) const CATCHING_UP: &str =
 /// That condition while this member has yielded to another cluster.
 pub(crate) const RIVAL: &str =
     "an operator: another cluster runs in the place of its own; the log says what to do";
-
-/// How long the writes to a new cluster wait for its feature level, which an older or unreachable
-/// member holds back.
-const FIRST_RAISE_MAX: Duration = Duration::from_secs(3);
-
-/// The origin of a new cluster's first write, which does not wait for its feature level.
-pub(crate) fn initial_settings_origin() -> quorate_core::Origin {
-    quorate_core::Origin::new("configuration", "initial settings of the cluster")
-}
 
 /// The shared state behind a [`Store`].
 pub(crate) struct Parts {
@@ -98,8 +89,6 @@ pub(crate) struct Parts {
     pub(crate) reads_asked: AtomicU64,
     /// What this coordinator waits for before it is ready: see `presence`. `None`: it is ready.
     pub(crate) pending: watch::Sender<Option<&'static str>>,
-    /// When writes stop waiting for a new cluster's feature level.
-    pub(crate) first_raise_by: OnceLock<Instant>,
 }
 
 /// A cloneable handle for reading and writing the replicated state through one coordinator.
@@ -189,6 +178,23 @@ impl Store {
             return Ok((None, self.answer_early(request, deadline)));
         }
 
+        self.wait_until_serving(deadline).await?;
+        self.submit(first, flow, request, deadline).await
+    }
+
+    /// Like [`Store::propose`], but waits for the first raise in the leader's lane instead of here. So it is committed
+    /// ahead of the writes of clients.
+    pub(crate) async fn propose_early(&self, request: Request, deadline: Instant) -> Answer {
+        self.submit(None, None, request, deadline).await.map(|(_, committed)| committed)
+    }
+
+    async fn submit(
+        &self,
+        first: Option<&Request>,
+        flow: Option<Flow>,
+        request: Request,
+        deadline: Instant,
+    ) -> Result<(Option<Committed>, Committed), Unanswered> {
         for command in first.into_iter().chain([&request]).map(|it| &it.command) {
             self.await_leases(command, deadline).await?;
         }
@@ -197,9 +203,6 @@ impl Store {
         let encoded = EncodedRequest::new(&request);
         let weight = proposer.weigh(&request.command, encoded.len());
         let flow = flow.unwrap_or_else(|| Flow::of(&self.parts.me));
-        let is_early = self.level_known() > Level::OLDEST
-            && is_before_first_raise(&self.view().state)
-            && request.origin != initial_settings_origin();
         // Keep only the encoded copy while waiting.
         drop(request);
 
@@ -207,9 +210,6 @@ impl Store {
         let mut backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(100));
         loop {
             self.wait_for_leader(wait_until).await?;
-            if is_early {
-                Box::pin(self.wait_for_first_raise(deadline)).await;
-            }
 
             let (before, waiting) = match &first {
                 None => (None, proposer.submit_as(encoded.clone(), Origin::Here, flow, weight)?),
@@ -238,22 +238,49 @@ impl Store {
         }
     }
 
-    /// A new cluster starts at the first release's level. Without this wait, its first writes would
-    /// be applied by that release's rules.
-    async fn wait_for_first_raise(&self, deadline: Instant) {
-        let now = Instant::now();
-        let until = *self.parts.first_raise_by.get_or_init(|| now + FIRST_RAISE_MAX);
-        let until = until.min(now + deadline.saturating_duration_since(now) / 2);
+    /// Returns whether the local state has a feature level that is served. Below it, this coordinator only replays its log.
+    #[must_use]
+    pub fn is_serving(&self) -> bool {
+        self.parts.members.gate.is_open()
+    }
 
-        let mut applied = self.published.subscribe();
-        while is_before_first_raise(&self.view().state) {
+    /// Waits until [`Store::is_serving`]. Writes, reads and keep-alives do that themselves.
+    ///
+    /// # Errors
+    /// Fails with [`Unanswered`] at the deadline, or if there is no leader to raise the level.
+    pub async fn wait_until_serving(&self, deadline: Instant) -> Result<(), Unanswered> {
+        if self.is_serving() {
+            return Ok(());
+        }
+        // Boxed, so that this rare case does not enlarge the future of every call.
+        Box::pin(self.wait_for_raise(deadline)).await
+    }
+
+    async fn wait_for_raise(&self, deadline: Instant) -> Result<(), Unanswered> {
+        let raised = async {
+            self.wait_for_leader(deadline.min(Instant::now() + self.parts.leader_wait_max)).await?;
+            self.expect_commits();
             tokio::select! {
                 biased;
-                Ok(()) = applied.changed() => {}
-                () = tokio::time::sleep_until(until) => return,
-                () = self.parts.contact.lost() => return,
+                () = self.parts.members.gate.opened() => Ok(()),
+                () = tokio::time::sleep_until(deadline) => {
+                    Err(self.no_leader("the cluster's feature level was not raised in time"))
+                }
+                () = self.parts.contact.lost() => {
+                    Err(self.no_leader("contact with a quorum was lost before the feature level was raised"))
+                }
             }
-        }
+        };
+        // A refused member is the likely cause, and its refusal says what to do.
+        raised.await.map_err(|error| match self.refused_peer() {
+            Some(reason) => self.no_leader(&reason),
+            None => error,
+        })
+    }
+
+    /// Returns why a member with too old a release is refused, if one is.
+    pub(crate) fn refused_peer(&self) -> Option<String> {
+        self.parts.members.old_peers.refusal()
     }
 
     /// Proposes a request, and returns its predicted outcome before it commits: the injected fault
@@ -283,12 +310,12 @@ impl Store {
         self.outcome(waiting, deadline).await
     }
 
-    /// Returns the term in which this coordinator leads, once it has applied an entry of that term.
+    /// Returns the term in which this coordinator leads, once it has applied an entry of that term and serves.
     /// `None`: it does not lead as far as it knows, or has not yet applied all earlier commits.
     pub fn leads(&self) -> Option<Term> {
         let leads = self.parts.raft.is_leader();
         let term = Term(self.parts.raft.metrics().borrow_watched().current_term);
-        (leads && self.view().term == term).then_some(term)
+        (leads && self.view().term == term && self.is_serving()).then_some(term)
     }
 
     /// Returns the members that have not responded to this leader within the maximum election
@@ -352,6 +379,7 @@ impl Store {
         deadline: Instant,
     ) -> Result<Arc<View>, Unanswered> {
         self.parts.reads_asked.fetch_add(1, Ordering::Relaxed);
+        self.wait_until_serving(deadline).await?;
         match freshness {
             Freshness::Local => Ok(self.view()),
             Freshness::AtLeast(revision) => self.wait_for_revision(revision, deadline).await,
@@ -370,6 +398,7 @@ impl Store {
     /// Fails with [`Unanswered`] if no quorum confirms the index by the deadline, or within twice
     /// the maximum election timeout.
     pub async fn read_index(&self, deadline: Instant) -> Result<LogIndex, Unanswered> {
+        self.wait_until_serving(deadline).await?;
         let wait_until = deadline.min(Instant::now() + self.parts.leader_wait_max);
         let mut backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(100));
         loop {
@@ -474,12 +503,14 @@ impl Store {
     /// election timeout. The state of the sessions is then unknown.
     pub async fn keep_alive(&self, sessions: Vec<SessionId>) -> Result<Vec<SessionId>, Unanswered> {
         self.check_not_suspended()?;
+        self.wait_until_serving(Instant::now() + self.parts.contact_max).await?;
         self.report_failure(self.parts.sessions.keep_alive(sessions).await)
     }
 
     /// Returns a session's remaining time to live, according to the leader. `None`: its timer has
     /// not started, or it has ended.
     pub async fn time_to_live(&self, id: SessionId) -> Result<Option<Duration>, Unanswered> {
+        self.wait_until_serving(Instant::now() + self.parts.contact_max).await?;
         self.parts.sessions.remaining.of(id).await
     }
 

@@ -17,7 +17,6 @@ use crate::{
     outcome::Role,
     redundancy::Redundancy,
     store::Store,
-    transport::PeerErrorKind,
 };
 
 /// Timeout for each member's response.
@@ -62,7 +61,7 @@ impl Vitals {
     }
 
     /// Returns the fault tolerance as the leader sees it, so that it is the same through every member. `None`: there is no
-    /// leader that can commit, or it runs an earlier release.
+    /// leader that can commit.
     pub async fn tolerance(&self) -> Option<v1::FaultTolerance> {
         let store = &self.others.store;
         let leader = store.status().leader?;
@@ -90,8 +89,7 @@ impl Vitals {
         for member in members.iter().filter(|member| takes_part(member)) {
             let replicates = match responses.get(&member.id) {
                 Some(Ok(response)) => response.stall.is_none(),
-                // An earlier release does not know the call.
-                Some(Err(error)) => error.kind == PeerErrorKind::Invalid,
+                Some(Err(_)) => false,
                 None => member.id == store.member_id(),
             };
             if replicates && !unheard.contains(&member.id) {

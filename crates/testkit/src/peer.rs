@@ -218,6 +218,20 @@ impl Peer for SimPeer {
             .await
     }
 
+    async fn replication(
+        &self,
+        request: v1::PeerReplicationRequest,
+    ) -> Result<v1::ReplicationResponse, PeerError> {
+        self.unary(|server| async move { server.replication(request).await }).await
+    }
+
+    async fn remaining(
+        &self,
+        request: v1::RemainingRequest,
+    ) -> Result<v1::RemainingResponse, PeerError> {
+        self.unary(|server| async move { server.remaining(request).await }).await
+    }
+
     async fn test_disk(
         &self,
         request: v1::TestDiskRequest,

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use quorate_core::{
     Command, KeyRange, Kind, Name, Network, Partition, Revision, Settings, State,
-    internal::deployment::{find, has_deployments, lock_key},
+    internal::deployment::{find, lock_key},
     store::rejection::Reason,
 };
 use quorate_plan::Strategies;
@@ -16,7 +16,7 @@ use crate::{
 };
 
 const REST_MS: u64 = 50;
-/// How long a worker may take to notice a partition that it got during a drain, and a caller one that has lost its owner.
+/// How long a worker may take to notice a partition that it got during a drain.
 const SETTLE_MS: u64 = 1_000;
 /// How long a forced deployment waits for workers to stop.
 const FORCED_STOP_MS: u64 = 5_000;
@@ -55,21 +55,20 @@ impl Controller for Deployer {
         let since =
             |known: (Revision, u64), at| if known.0 == at { known } else { (at, now.elapsed_ms) };
         let names = state.all::<Network>().map(|(name, _)| name);
-        let active =
-            names.filter(|name| has_deployments(state) && is_active(state, name)).map(|name| {
-                let known = self.active.get(&name).copied().unwrap_or_default();
-                let lock = find(state, lock_key(&name)).map(|it| it.modified).unwrap_or_default();
-                let range = KeyRange::in_network(Kind::Partition, &name);
-                let partitions =
-                    state.range(&range).map(|(_, it)| it.modified).max().unwrap_or_default();
-                (
-                    name,
-                    Seen {
-                        lock: since(known.lock, lock),
-                        partitions: since(known.partitions, partitions),
-                    },
-                )
-            });
+        let active = names.filter(|name| is_active(state, name)).map(|name| {
+            let known = self.active.get(&name).copied().unwrap_or_default();
+            let lock = find(state, lock_key(&name)).map(|it| it.modified).unwrap_or_default();
+            let range = KeyRange::in_network(Kind::Partition, &name);
+            let partitions =
+                state.range(&range).map(|(_, it)| it.modified).max().unwrap_or_default();
+            (
+                name,
+                Seen {
+                    lock: since(known.lock, lock),
+                    partitions: since(known.partitions, partitions),
+                },
+            )
+        });
         self.active = active.collect();
         !self.active.is_empty()
     }
@@ -77,7 +76,7 @@ impl Controller for Deployer {
     fn plan(&mut self, state: &State, strategies: &Strategies, now: Now) -> Plan {
         self.switches.clear();
         let acts = self.active.iter().filter_map(|(name, Seen { lock, partitions })| {
-            // Owners from before the order confirm it. Without an owner, only the callers know what is in flight.
+            // Owners from before the order confirm it. A new owner needs time to notice it.
             let has_kept_owners = partitions.0 < lock.0
                 && state.all_in::<Partition>(name).all(|(_, it)| it.owner.is_some());
             let waited = Waited {
@@ -137,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn callers_get_time_to_announce_messages_if_an_owner_was_lost_before_the_drain() {
+    fn a_drain_waits_for_new_owners_if_an_owner_was_lost_before_it() {
         let mut state = empty_state();
         accept(&mut state, &Command::RaiseLevel { to: Level::NEWEST });
         accept(&mut state, &Command::ApplyNetwork(chain("n", 3)));

@@ -40,7 +40,7 @@ async fn record(store: &Store, former: MemberId) {
     let term = store.status().term;
     let action = MemberAction::Elected { member: store.member_id(), term, former };
     let command = Command::RecordAction(action);
-    if store.began_with_transfer(term) || store.view().state.admits(&command).is_err() {
+    if store.began_with_transfer(term) {
         return;
     }
 

@@ -29,8 +29,8 @@ pub(crate) fn plan_definition(
 ) -> Result<Planned, Rejection> {
     let options_change = changes_options(state, name, &spec, &options)?;
     let spec_only = plan_with_options(state, strategies, name, spec, Some(&options))?;
-    let (network, described, numbers) = match spec_only.clone() {
-        Planned::Unchanged(_) if !options_change => return Ok(spec_only),
+    let (network, described, numbers) = match spec_only {
+        unchanged @ Planned::Unchanged(_) if !options_change => return Ok(unchanged),
         Planned::Unchanged(numbers) => {
             (current(state, name), asked_for(state, name).cloned(), numbers)
         }
@@ -40,12 +40,7 @@ pub(crate) fn plan_definition(
         }
         Planned::Change(..) => unreachable!("a plan applies or reshapes a network"),
     };
-    let command = define_network(network, described, options);
-    // During a rolling upgrade, the older commands suffice while the options stay the same.
-    if !options_change && state.admits(&command).is_err() {
-        return Ok(spec_only);
-    }
-    Ok(Planned::Change(command, numbers))
+    Ok(Planned::Change(define_network(network, described, options), numbers))
 }
 
 /// Returns a plan that leaves an existing network unchanged.

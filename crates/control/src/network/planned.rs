@@ -18,7 +18,7 @@ use quorate_proto::convert::NetworkNumbers;
 
 use super::{
     definition::stored_options,
-    shards::{Counts, Logical, added, check_size, check_support},
+    shards::{Counts, Logical, added, check_size},
     summary::summary,
 };
 
@@ -137,9 +137,6 @@ fn change(
     counts: &Counts,
     asked: Option<DescribedPartitions>,
 ) -> Result<Planned, Rejection> {
-    if counts.iter().any(|(id, count)| now.counts.get(id) != Some(count)) {
-        check_support(state, name, logical.0)?;
-    }
     let spec = sharded_spec(logical.0, counts);
     let assignment = now.assignment(logical, &spec);
     let existing = stored(state, name);

@@ -85,12 +85,6 @@ pub(crate) fn plan_reshape_by_load(
     let described = asked_for(state, &name).cloned().or(now);
     let described = described.ok_or_else(|| absent("network", &name))?;
     let command = Command::ReshapeNetwork(ReshapeNetwork { network, described });
-    let command = match command {
-        Command::ReshapeNetwork(it) if command.since() > state.level() => {
-            Command::ApplyNetwork(it.network)
-        }
-        command => command,
-    };
     predict(state, name, command)
 }
 

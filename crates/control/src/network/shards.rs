@@ -6,21 +6,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
-    Level, Name, NetworkSpec, Rejection, State, Worker,
-    base::level::too_low,
+    Name, NetworkSpec, Rejection, State,
     dataflow::definition::{NetworkOptions, ProcessOptions, ShardCount},
     internal::{
-        PROTOCOL_LABEL, Shard, check_process_bytes, logical_name, logical_spec, process_bytes,
-        shard_counts, validate_options,
+        Shard, check_process_bytes, logical_name, logical_spec, process_bytes, shard_counts,
+        validate_options,
     },
-    registry::component::component_label,
-    store::rejection::Reason,
 };
 
 use super::planned::{places, stored};
-
-/// The feature level from which every coordinator supports shards.
-const WITH_SHARDS: Level = Level::new(8);
 
 /// The number of shards of each logical process that has several.
 pub(crate) type Counts = BTreeMap<Name, u32>;
@@ -159,29 +153,4 @@ pub(super) fn check_size(
         Some((limit, size, max)) => Err(Rejection::limit("shards", limit, size, max)),
         None => check_process_bytes(state, bytes),
     }
-}
-
-/// Rejects shards while a coordinator, or a worker for this network, runs release 0.1. Such a
-/// worker would send each message to every shard, and keep a shard's state under the shard's name.
-pub(super) fn check_support(
-    state: &State,
-    network: &Name,
-    spec: &NetworkSpec,
-) -> Result<(), Rejection> {
-    if state.level() < WITH_SHARDS {
-        return Err(too_low(WITH_SHARDS, state.level()));
-    }
-    let used: BTreeSet<_> =
-        spec.processes.iter().map(|it| component_label(&it.component)).collect();
-    let is_old = |(_, worker): &(Name, &Worker)| {
-        worker.session.is_some()
-            && state.may_run(worker, network)
-            && !worker.labels.contains_key(PROTOCOL_LABEL.0)
-            && worker.labels.keys().any(|label| used.contains(label))
-    };
-    let Some((name, _)) = state.all::<Worker>().find(is_old) else { return Ok(()) };
-    let message = format!(
-        "shards need workers of version 0.2 or later, and worker {name} is older: upgrade or stop it first"
-    );
-    Err(Rejection::new(Reason::PreconditionFailed, message))
 }

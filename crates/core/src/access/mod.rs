@@ -55,7 +55,7 @@ use crate::{
     base::{
         id::{Revision, SessionId},
         key::{Key, KeyRange},
-        level::{Level, WITH_ACCESS, WITH_ISOLATION, WITH_TEAMS},
+        level::{Level, WITH_ISOLATION, WITH_TEAMS},
         name::Name,
     },
     store::{
@@ -154,13 +154,6 @@ impl State {
     #[must_use]
     pub fn has_accounts(&self) -> bool {
         self.accounts > 0
-    }
-
-    /// Returns whether the cluster's feature level supports accounts and the attribution of
-    /// changes.
-    #[must_use]
-    pub fn has_access(&self) -> bool {
-        self.level() >= WITH_ACCESS
     }
 
     /// Returns the revision of the last change to a role or an account, or a later revision.

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
-    base::{codec, id::Revision, key::Key, level::WITH_DEPLOYMENTS, name::Name},
+    base::{codec, id::Revision, key::Key, name::Name},
     dataflow::definition::NetworkOptions,
     keys::reserved::network_key,
     store::{
@@ -127,12 +127,6 @@ pub fn below(state: &State, prefix: String) -> impl Iterator<Item = (&[u8], Foun
     state.records.iter_from(&start).map_while(move |(key, record)| {
         Some((key.bytes.strip_prefix(&start.bytes[..])?, Found::of(record)?))
     })
-}
-
-/// Returns whether the feature level guarantees that any leader can carry out deployments.
-#[must_use]
-pub fn has_deployments(state: &State) -> bool {
-    state.level() >= WITH_DEPLOYMENTS
 }
 
 /// The prefix of the keys that are deleted with their network.

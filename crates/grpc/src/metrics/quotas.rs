@@ -5,10 +5,7 @@ use std::cmp::Reverse;
 use prometheus::proto::MetricFamily;
 use quorate_core::{
     State,
-    internal::{
-        DiskBudget, QuotaUsage, disk_budget, last_backup_ms, prefix_quotas, report_backup,
-        store_quota,
-    },
+    internal::{DiskBudget, QuotaUsage, disk_budget, last_backup_ms, prefix_quotas, store_quota},
 };
 
 use super::family::{float, gauge, gauge_sample, gauges};
@@ -44,12 +41,10 @@ pub(super) fn families(state: &State) -> Vec<MetricFamily> {
         let help = "The largest store that the disks of a majority of the voters can hold.";
         gauge("quorate_store_disk_limit_bytes", help, float(bytes))
     }));
-    if state.admits(&report_backup(1)).is_ok() {
-        families.push(gauge(
-            "quorate_last_backup_timestamp_seconds",
-            "When the cluster's last complete backup was taken, in seconds since 1970; 0: never.",
-            float(last_backup_ms(state).unwrap_or(0) / 1_000),
-        ));
-    }
+    families.push(gauge(
+        "quorate_last_backup_timestamp_seconds",
+        "When the cluster's last complete backup was taken, in seconds since 1970; 0: never.",
+        float(last_backup_ms(state).unwrap_or(0) / 1_000),
+    ));
     families
 }

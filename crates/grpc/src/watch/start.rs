@@ -5,7 +5,6 @@
 
 use std::sync::Arc;
 
-use quorate_control::coordinator::HasStore;
 use quorate_core::{
     Identity as ClusterIdentity, RestoreEpoch, Revision,
     internal::{restore::founding_identity, watch::Selection},
@@ -57,6 +56,9 @@ impl Hub {
         if *self.coordinator.store().starved().borrow() {
             return Err(self.ending(Ended::Starved));
         }
+        let serving = self.coordinator.store().wait_until_serving(deadline).await;
+        serving.map_err(|unanswered| status::read(&unanswered))?;
+
         let on_loss = if spec.resync { OnLoss::Resync } else { OnLoss::End };
         let mut place = match spec.start {
             Start::Now => Place::At(self.newest(deadline).await?.state.revision().next()),

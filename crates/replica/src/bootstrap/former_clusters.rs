@@ -1,7 +1,7 @@
 //! The clusters that this member's cluster has replaced, through recoveries and restores.
 //!
-//! This is the part of the `lineage` that releases before 0.4.0 know. A member that joins through
-//! seeds gets it with its enrollment.
+//! This part of the `lineage` is all that data from before 0.4.0 has. A member that joins through
+//! seeds gets it with its enrollment, before it has the rest.
 
 use std::io;
 
@@ -13,7 +13,7 @@ use quorate_platform::log;
 /// Reads the ids. An unreadable file is logged and does not prevent a start: members of other clusters never take part anyway.
 pub(crate) fn read(disk: &dyn Disk) -> Vec<ClusterId> {
     let bytes = disk.read_file(FORMER_CLUSTERS).unwrap_or_else(|error| {
-        log::warn!(%error, "members of the former cluster will not be told to stop");
+        log::warn!(%error, "cannot read the ids of the former clusters");
         None
     });
     let text = String::from_utf8_lossy(bytes.as_deref().unwrap_or_default());

@@ -1,7 +1,7 @@
 //! Stores the origin of a restored or recovered cluster.
 //!
-//! The command writes it, and every other member copies it from a peer. Releases before 0.4.0 know
-//! only the ids in `former_clusters`, so that file is written too.
+//! The command writes it, and every other member copies it from a peer. The ids in `former_clusters`
+//! are written too, since enrollment passes them on.
 
 use std::io;
 

@@ -4,12 +4,12 @@
 
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
-use quorate_core::{ClusterId, MemberId, RestoreEpoch};
+use quorate_core::{ClusterId, Level, MemberId, RestoreEpoch};
 use quorate_proto::v1;
 use quorate_storage::{Mark, NodeIdentity, Published, Storage};
 use tokio::sync::watch;
 
-use super::BootstrapError;
+use super::{BootstrapError, OldPeers};
 use crate::{
     clock::Clock,
     config::{Cluster, Member},
@@ -31,6 +31,7 @@ pub(crate) struct LocalIdentity {
     recorded: watch::Sender<Option<NodeIdentity>>,
     published: OnceLock<Arc<Published>>,
     waits_for: Mutex<String>,
+    old_peers: Arc<OldPeers>,
 }
 
 impl LocalIdentity {
@@ -45,6 +46,7 @@ impl LocalIdentity {
         let recorded = watch::Sender::new(storage.identity());
         let (recording, published, waits_for) = (Mutex::new(()), OnceLock::new(), Mutex::default());
         Self {
+            old_peers: Arc::new(OldPeers::new(level_min(&storage))),
             me,
             cluster,
             members_hash,
@@ -66,6 +68,15 @@ impl LocalIdentity {
     /// Returns the random id that distinguishes this process from another with the same data.
     pub(crate) fn process(&self) -> u64 {
         self.process
+    }
+
+    /// Returns the lowest feature level at which this member serves.
+    pub(crate) fn level_min(&self) -> Level {
+        level_min(&self.storage)
+    }
+
+    pub(crate) fn old_peers(&self) -> &Arc<OldPeers> {
+        &self.old_peers
     }
 
     pub(super) fn members(&self) -> &[Member] {
@@ -177,14 +188,12 @@ impl LocalIdentity {
         Ok(identity)
     }
 
-    /// Reports this member's identity. `is_replaced`: this cluster has replaced the sender's, which
-    /// `removed_sender` with another cluster id tells it.
+    /// Reports this member's identity.
     pub(crate) fn identify(
         &self,
         request: &v1::IdentifyRequest,
-        is_replaced: bool,
     ) -> Result<v1::IdentifyResponse, PeerError> {
-        if request.to != 0 && !is_replaced {
+        if request.to != 0 {
             self.meant(request.to)?;
         }
         Ok(v1::IdentifyResponse {
@@ -194,8 +203,7 @@ impl LocalIdentity {
             knows_sender: self.knows(MemberId(request.from)),
             cluster_name: self.cluster.name.as_str().to_owned(),
             members_hash: self.members_hash,
-            removed_sender: is_replaced
-                || self.was_removed(MemberId(request.from), request.cluster_id),
+            removed_sender: self.was_removed(MemberId(request.from), request.cluster_id),
             marks: self.marks(),
             level: Some(self.level()),
             unix_ms: Some(self.clock.unix_ms()),
@@ -307,6 +315,11 @@ impl LocalIdentity {
         let message = format!("this is member {}, the message is for member {to}", self.me);
         Err(PeerError::new(PeerErrorKind::WrongCluster, message))
     }
+}
+
+/// Only a simulation opens its storage below the served levels, to stand in for an old release and write its data.
+fn level_min(storage: &Storage) -> Level {
+    Level::SERVED_MIN.min(storage.level())
 }
 
 /// Returns an order-independent hash of the ids and peer addresses (FNV-1a, 64 bits).

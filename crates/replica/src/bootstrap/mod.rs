@@ -18,6 +18,7 @@ mod admission;
 pub(crate) mod former_clusters;
 pub(crate) mod lineage;
 mod local_identity;
+mod old_peers;
 pub(crate) mod rivalry;
 
 use std::{sync::Arc, time::Duration};
@@ -28,6 +29,7 @@ use quorate_storage::{NodeIdentity, Storage};
 
 pub(crate) use admission::JoinClient;
 pub(crate) use local_identity::{LocalIdentity, fnv1a, members_hash};
+pub(crate) use old_peers::OldPeers;
 
 use crate::{
     config::Member,
@@ -151,7 +153,7 @@ pub enum BootstrapError {
         /// The cluster's reason for the refusal.
         message: String,
     },
-    /// A peer belongs to another cluster, or was started with other initial members.
+    /// A peer belongs to another cluster, was started with other initial members, or runs too old a release.
     #[error("member {me} cannot form a cluster with member {peer}: {reason}")]
     Mismatch {
         /// This member.
@@ -305,6 +307,7 @@ impl<'a> Peers<'a> {
         }
         self.local_identity
             .compare(&answer.cluster_name, answer.members_hash)
+            .and_then(|()| self.local_identity.old_peers().note(peer, answer))
             .map_err(|reason| BootstrapError::Mismatch { me, peer, reason })?;
         // The proposer records the id before it asks others to, so for the proposer a peer's record
         // means that its own was lost. For the others, a record alone may mean that bootstrap is

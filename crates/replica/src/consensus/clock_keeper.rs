@@ -191,7 +191,6 @@ impl ClockKeeper {
             };
             let Some(answer) = answer else { break };
             answered += usize::from(answer.is_some());
-            // Members running the first release do not report their time.
             clocks_ms.extend(answer.and_then(|answer| answer.unix_ms));
         }
         clocks_ms.push(self.clock.wall_ms());

@@ -7,7 +7,7 @@
 //!
 //! A message holds commands of one class, so a reply never waits for heavier work, and the windows of
 //! `lanes` bound what is ahead of it on the stream. The upper half of a command's id is its flow, which
-//! lets the leader be fair between the callers of a follower. To older releases the id is just a number.
+//! lets the leader be fair between the callers of a follower.
 
 use std::{
     collections::BTreeMap,

@@ -87,7 +87,7 @@
 //! | `responses`, `acknowledgements`, `confirmed`, `contact` | who has responded, and to what |
 //! | `deliveries`, `progress`, `pace`, `commit_delay`, `append_guard`, `install`, `network` | replication |
 //! | `heartbeat`, `stall`, `retention`, `compaction` | heartbeats and the size of the log |
-//! | `lanes`, `queue`, `forward`, `proposer`, `forwarded`, `rounds`, `probes`, `reads`, `key_expiry` | writes and reads |
+//! | `level_gate`, `lanes`, `queue`, `forward`, `proposer`, `forwarded`, `rounds`, `probes`, `reads`, `key_expiry` | writes and reads |
 //! | `transfer`, `membership`, `mesh`, `clock_keeper`, `removal`, `notices` | members, their connections, and the leader's clock |
 //! | `electorate`, `step_down`, `succession`, `reachability`, `black_hole`, `takeover` | replacing a leader |
 //! | `readiness` | reporting stalled replication |
@@ -110,6 +110,7 @@ pub(crate) mod heartbeat;
 mod install;
 pub(crate) mod key_expiry;
 mod lanes;
+pub(crate) mod level_gate;
 pub mod membership;
 pub(crate) mod mesh;
 pub(crate) mod network;

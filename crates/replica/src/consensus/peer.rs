@@ -3,7 +3,8 @@
 //! Serves from the moment the peer address is bound. Until the coordinator is part of a cluster, it
 //! handles only bootstrap requests and rejects all others with [`PeerErrorKind::NotReady`].
 //!
-//! Invariant: a message of another cluster, or for another member, has no effect.
+//! Invariant: a message of another cluster, for another member, or from a member that is known to run too
+//! old a release, has no effect.
 
 use std::{
     sync::{Arc, OnceLock},
@@ -185,6 +186,7 @@ impl PeerService {
     fn checked(&self, header: Option<v1::PeerHeader>) -> Result<&Serving, PeerError> {
         let serving = self.serving()?;
         check_header(header, serving.cluster, self.me)?;
+        serving.members.old_peers.check(sender(header))?;
         Ok(serving)
     }
 
@@ -229,10 +231,12 @@ impl Peer for PeerService {
         // The leader opens a new stream.
         let confirmed = self.learned.confirmed.clone();
         let published = serving.members.published.clone();
+        let old_peers = serving.members.old_peers.clone();
         let stream = LeaderStream(serving.heard.clone());
         let requests = super::compaction::paced(requests, serving.checkpoints.space().clone());
         let read = requests.scan(stream, move |stream, request| {
             let checked = check_header(request.header, cluster, me)
+                .and_then(|()| old_peers.check(sender(request.header)))
                 .and_then(|()| stream.0.admit(sender(request.header)))
                 .and_then(|()| confirmed.take(&request, &published));
             let request = checked.and_then(|()| wire::append_request(request));
@@ -352,14 +356,7 @@ impl Peer for PeerService {
         &self,
         request: v1::IdentifyRequest,
     ) -> Result<v1::IdentifyResponse, PeerError> {
-        let is_replaced = match self.rivals.get() {
-            Some(rivals) if request.cluster_id != self.local_identity.cluster_id().get() => {
-                rivals.has_replaced(&request).await
-            }
-            _ => false,
-        };
-
-        let mut answer = self.local_identity.identify(&request, is_replaced)?;
+        let mut answer = self.local_identity.identify(&request)?;
         if request.cluster_id != 0 && request.cluster_id == answer.cluster_id {
             if let Ok(serving) = self.serving() {
                 reachability::probe_back(&serving.members, &request).await?;

@@ -9,7 +9,7 @@
 //! Invariants: this coordinator proposes a command at most once. Every accepted command gets a
 //! response, and `NotApplied` is reported only for one that never reached a log. A forwarded
 //! command is not forwarded again. A command that needs a higher feature level than the cluster's
-//! is rejected.
+//! is rejected. A leader proposes nothing from its lanes until the [`LevelGate`] is open.
 //!
 //! The commands of one entry share its log index. Each has a revision of its own, so that (log index,
 //! revision) orders them.
@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use openraft::{errors::ClientWriteError, impls::ProgressResponder, raft::ClientWriteResult};
 use parking_lot::Mutex;
-use quorate_core::{Command, Level, MemberId};
+use quorate_core::{Command, MemberId};
 use quorate_storage::{EncodedRequest, Proposal, Published, TypeConfig, disk::Space};
 use tokio::sync::{Notify, oneshot};
 use tokio_util::sync::CancellationToken;
@@ -29,6 +29,7 @@ use super::{
     forward::Links,
     lanes::{Lanes, Route},
     leader_of,
+    level_gate::LevelGate,
     peer_errors::not_leader,
     queue::{Batch, Pending, Queue, fail, retry_after},
 };
@@ -60,6 +61,7 @@ pub(crate) struct Proposer {
     queue: Arc<Queue>,
     limit: usize,
     published: Arc<Published>,
+    gate: Arc<LevelGate>,
 }
 
 /// The task that takes batches from the lanes and appends them to the log, or forwards them to the
@@ -130,9 +132,9 @@ impl Proposer {
         flow: Flow,
         weight: Weight,
     ) -> Result<[oneshot::Receiver<Answer>; N], Unanswered> {
-        let needed = commands.iter().map(EncodedRequest::since).fold(Level::OLDEST, Level::max);
-        // Most commands need no check against the state.
-        if needed > Level::OLDEST {
+        let needed = commands.iter().map(EncodedRequest::since).max().unwrap_or_default();
+        // Up to that level, a command is not rejected but waits in its lane.
+        if needed > self.gate.level_min() {
             let in_force = self.published.load().state.level();
             if needed > in_force {
                 return Err(Unanswered::LevelTooLow { needed, in_force });
@@ -202,16 +204,26 @@ impl Dispatcher {
 
     /// Spawns the dispatcher, which runs until `stop`, and returns the handle for submitting.
     /// `published` provides the cluster's feature level.
-    pub(crate) fn start(self, published: Arc<Published>, stop: CancellationToken) -> Proposer {
-        let proposer = Proposer { queue: self.queue.clone(), limit: self.limits.queue, published };
+    pub(crate) fn start(
+        self,
+        published: Arc<Published>,
+        gate: Arc<LevelGate>,
+        stop: CancellationToken,
+    ) -> Proposer {
+        let proposer = Proposer {
+            queue: self.queue.clone(),
+            limit: self.limits.queue,
+            published,
+            gate: gate.clone(),
+        };
         self.tasks.clone().spawn_critical("proposer", async move {
-            stop.run_until_cancelled(self.run()).await;
+            stop.run_until_cancelled(self.run(&gate)).await;
         });
         proposer
     }
 
     /// Returns when openraft has stopped.
-    async fn run(&self) {
+    async fn run(&self, gate: &LevelGate) {
         let mut roles = self.raft.roles();
         loop {
             while self.queue.waiting() == 0 {
@@ -219,8 +231,9 @@ impl Dispatcher {
             }
 
             let leads = self.raft.is_leader();
+            let is_held = leads && !gate.is_open();
             let has_dispatched =
-                if leads { self.propose_next().await } else { self.forward_next() };
+                if leads { !is_held && self.propose_next().await } else { self.forward_next() };
             // Commands that arrive while a window is full go into the next batch.
             if has_dispatched {
                 continue;
@@ -228,6 +241,7 @@ impl Dispatcher {
             tokio::select! {
                 biased;
                 () = self.queue.changed.notified() => {}
+                () = gate.opened(), if is_held => {}
                 () = self.contact.lost(), if leads => self.queue.refuse(&no_quorum()),
                 is_running = roles.next() => if !is_running { return },
             }
@@ -328,7 +342,7 @@ impl Drop for Dispatcher {
 }
 
 /// Waits until a new leader's clock has started, or this coordinator no longer leads.
-async fn clock_started(raft: &Raft, clock: &LeaderClock) {
+pub(super) async fn clock_started(raft: &Raft, clock: &LeaderClock) {
     let mut start = clock.subscribe();
     let mut roles = raft.roles();
     while start.borrow_and_update().is_none() && raft.is_leader() {

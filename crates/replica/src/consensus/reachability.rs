@@ -147,7 +147,7 @@ impl Reachability {
 pub(super) enum Direction {
     /// From this member to the other.
     Outbound,
-    /// Also from the other to this member. Releases before 0.3 check only the outbound one.
+    /// Also from the other to this member.
     Both,
 }
 

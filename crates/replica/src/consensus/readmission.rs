@@ -29,6 +29,7 @@ use super::{
     succession,
 };
 use crate::{
+    bootstrap::OldPeers,
     config::Member,
     transport::{Lane, Peer, Transport},
 };
@@ -75,6 +76,7 @@ pub(crate) struct Readmission {
     pub(crate) confirmed: Arc<Confirmed>,
     pub(crate) notices: Arc<Notices>,
     pub(crate) rivals: Arc<Rivals>,
+    pub(crate) old_peers: Arc<OldPeers>,
     /// The members to query while the log has no membership.
     pub(crate) initial: Vec<Member>,
     /// Timeout of each request.
@@ -148,14 +150,14 @@ impl Readmission {
             .collect()
     }
 
-    /// Queries one member. `None`: it did not respond for this cluster. Never returns if it reports
-    /// an entry that this member has lost.
+    /// Queries one member. `None`: it did not respond for this cluster, or its release is too old. Never returns if it
+    /// reports an entry that this member has lost.
     async fn ask(&self, id: MemberId, peer: &dyn Peer) -> Option<MemberId> {
         let (from, to, cluster_id) = (self.me.get(), id.get(), self.cluster.get());
         let request = v1::IdentifyRequest { from, to, cluster_id, ..Default::default() };
         let answer =
             tokio::time::timeout(self.call_timeout, peer.identify(request)).await.ok()?.ok()?;
-        if answer.cluster_id != cluster_id {
+        if answer.cluster_id != cluster_id || self.old_peers.note(id, &answer).is_err() {
             return None;
         }
         if answer.sender_confirmed.is_some_and(|it| self.confirmed.check(it, id, None).is_err()) {

@@ -35,11 +35,10 @@ use openraft::{
 use parking_lot::Mutex;
 use quorate_core::{
     ClusterId, LogIndex, MemberId, Term,
-    base::level::WITH_READ_TERMS,
     store::mutation::{InternalMutation, Mutation, planted},
 };
 use quorate_proto::v1::{self, read_index_response::Result as Wire};
-use quorate_storage::{Published, TypeConfig, Vote};
+use quorate_storage::{TypeConfig, Vote};
 use tokio::{sync::oneshot, time::Instant};
 use tokio_util::sync::CancellationToken;
 
@@ -47,7 +46,9 @@ use super::{
     Raft,
     acknowledgements::{Acknowledgements, is_quorum},
     commit_delay::INTEREST,
-    leader_of, leading_term, peer_errors,
+    leader_of, leading_term,
+    level_gate::LevelGate,
+    peer_errors,
     probes::Probes,
     rounds::Rounds,
     while_leader,
@@ -71,7 +72,7 @@ pub(crate) struct Reads(Arc<Shared>);
 
 struct Shared {
     raft: Raft,
-    published: Arc<Published>,
+    gate: Arc<LevelGate>,
     probes: Probes,
     confirming: Rounds<Index>,
     asking: Rounds<Index>,
@@ -117,7 +118,7 @@ impl Reads {
 
 /// Starts the rounds, which run until `stop`.
 pub(crate) fn start(
-    (raft, published): (Raft, Arc<Published>),
+    (raft, gate): (Raft, Arc<LevelGate>),
     acknowledgements: Arc<Acknowledgements>,
     transport: Arc<dyn Transport>,
     cluster: ClusterId,
@@ -137,7 +138,7 @@ pub(crate) fn start(
     };
     let shared = Arc::new(Shared {
         raft,
-        published,
+        gate,
         probes,
         confirming: Rounds::new(),
         asking: Rounds::new(),
@@ -193,11 +194,8 @@ impl Shared {
         }
     }
 
-    /// Returns this member's term, if it follows `leader` in it, and every leader accepts it in a request.
+    /// Returns this member's term, if it follows `leader` in it.
     async fn term_under(&self, leader: MemberId) -> Option<Term> {
-        if self.published.load().state.level() < WITH_READ_TERMS {
-            return None;
-        }
         let vote = self.in_core(|state| *state.vote_ref()).await?;
         let term = vote.leader_id.term;
         (vote == Vote::new_committed(term, leader.get())).then_some(Term(term))
@@ -241,6 +239,14 @@ impl Shared {
 
     /// Returns the term in which this member leads, and its read index. A quorum has yet to confirm both.
     async fn position(&self) -> Result<(Term, LogIndex), Unanswered> {
+        // The index then covers the raise, so no reader, keep-alive or change of members gets ahead of it.
+        if !self.gate.is_open() {
+            if !self.raft.is_leader() {
+                return Err(deposed(leader_of(&self.raft).map(|(id, _)| id)));
+            }
+            self.gate.opened().await;
+        }
+
         // After a step-down, openraft may be waiting for the disk.
         let has_resigned = |term| self.probes.acknowledgements.has_resigned(term);
         if leading_term(&self.raft).is_some_and(has_resigned) {

@@ -120,7 +120,7 @@ pub(super) fn append_request(
     request: v1::AppendRequest,
 ) -> Result<AppendEntriesRequest<TypeConfig>, PeerError> {
     let vote = vote(request.vote)?;
-    // A deposed leader of 0.2.0 or earlier can send the commit position of a later term, which would apply entries
+    // A deposed leader must not pass on the commit position of a later term, which would apply entries
     // that were overwritten.
     let commit = request.commit.filter(|commit| commit.term <= vote.leader_id.term);
     Ok(AppendEntriesRequest {

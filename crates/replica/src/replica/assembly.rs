@@ -20,6 +20,7 @@ use crate::{
         forward::{Forwarder, Links},
         heartbeat,
         key_expiry::KeyExpiry,
+        level_gate::LevelGate,
         membership::{
             AddressKeeper, AddressParts, LevelKeeper, Members, MembersParts,
             rivals::{Rivals, RivalsParts},
@@ -62,13 +63,21 @@ impl Replica {
         let acks = self.acknowledgements.clone();
         let contact =
             Contact::start(raft.clone(), heard.clone(), acks, timing, tasks, stop.clone());
-        let proposer = self.start_proposer(raft.clone(), cluster, contact.clone(), published);
-        let reads = self.start_reads((raft.clone(), published.clone()), cluster);
-        let members =
-            Members::new(self.members(&raft, cluster, (&proposer, &reads), &contact, published));
+        let gate = Arc::new(LevelGate::new(published.clone(), self.local_identity.level_min()));
+        let proposer =
+            self.start_proposer(raft.clone(), cluster, contact.clone(), published, gate.clone());
+        let reads = self.start_reads((raft.clone(), gate.clone()), cluster);
+        let members = Members::new(self.members(
+            &raft,
+            cluster,
+            (&proposer, &reads),
+            &contact,
+            published,
+            gate,
+        ));
         self.bound_log(&members, checkpoints.clone());
         self.send_heartbeats(&members);
-        tasks.spawn(LevelKeeper::new(members.clone(), self.seeded.is_some()).run(stop.clone()));
+        tasks.spawn(LevelKeeper::new(members.clone(), self.clock.clone()).run(stop.clone()));
         let keeper = ClockKeeper::new(members.clone(), self.clock.clone());
         tasks.spawn_critical("clock", keeper.run(stop.clone()));
         let (clock, writer) = (self.clock.clone(), proposer.clone());
@@ -116,7 +125,6 @@ impl Replica {
             contact_max: self.config.raft.contact_max(),
             leader_wait_max: self.config.raft.leader_wait_max(),
             reads_asked: AtomicU64::new(0),
-            first_raise_by: std::sync::OnceLock::new(),
         };
         (parts, serving)
     }
@@ -128,6 +136,7 @@ impl Replica {
         (proposer, reads): (&Proposer, &Reads),
         contact: &Contact,
         published: &Arc<Published>,
+        gate: Arc<LevelGate>,
     ) -> MembersParts {
         MembersParts {
             me: self.config.node.id,
@@ -139,6 +148,8 @@ impl Replica {
             contact: contact.clone(),
             published: published.clone(),
             level_known: self.storage.level(),
+            gate,
+            old_peers: self.local_identity.old_peers().clone(),
             transport: self.environment.transport.clone(),
             tasks: self.tasks.clone(),
             contact_max: self.config.raft.contact_max(),
@@ -154,7 +165,7 @@ impl Replica {
         let succession = Succession {
             members: members.clone(),
             heard: heard.clone(),
-            silence_max: self.silence_max,
+            silence_max: self.config.raft.silence_max(),
         };
         tasks.spawn_critical("succession", succession.run(stop.clone()));
         let reachability = Reachability { members: members.clone(), heard };
@@ -248,6 +259,7 @@ impl Replica {
         cluster: ClusterId,
         contact: Contact,
         published: &Arc<Published>,
+        gate: Arc<LevelGate>,
     ) -> Proposer {
         let links = Links::new(
             raft.clone(),
@@ -263,10 +275,10 @@ impl Replica {
         let space = self.storage.space();
         let dispatcher =
             proposer::Dispatcher::new(raft, links, clock, contact, limits, space, &self.tasks);
-        dispatcher.start(published.clone(), self.stop.clone())
+        dispatcher.start(published.clone(), gate, self.stop.clone())
     }
 
-    fn start_reads(&self, raft: (Raft, Arc<Published>), cluster: ClusterId) -> Reads {
+    fn start_reads(&self, raft: (Raft, Arc<LevelGate>), cluster: ClusterId) -> Reads {
         let (transport, round_max) =
             (self.environment.transport.clone(), self.config.raft.call_max());
         let (acknowledgements, stop) = (self.acknowledgements.clone(), self.stop.clone());

@@ -6,10 +6,7 @@
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
-use quorate_core::{
-    Level, MemberId, Revision,
-    internal::{SettingTable, setting_table},
-};
+use quorate_core::{Level, MemberId, Revision, Settings};
 use quorate_storage::Storage;
 use tokio::{sync::watch, time::Instant};
 
@@ -166,11 +163,15 @@ async fn campaign(raft: Raft, duration: Duration) {
 /// Whether the cluster lacks its initial settings. Any member may write them, since the founders may
 /// fail before they do.
 pub(super) async fn needs_settings(store: &Store, is_founding: bool) -> bool {
+    // A read would wait for the first raise, and the writes of clients could then get ahead.
+    if is_founding {
+        return true;
+    }
     loop {
         match store.read(Freshness::Linearizable, Instant::now() + READ_TIMEOUT).await {
             Ok(view) => {
-                let has_defaults = *setting_table(&view.state) == SettingTable::default();
-                return has_defaults && (is_founding || view.state.revision() == Revision(0));
+                let has_defaults = *view.state.settings() == Settings::default();
+                return has_defaults && view.state.revision() == Revision(0);
             }
             Err(_) => tokio::time::sleep(RETRY_INTERVAL).await,
         }

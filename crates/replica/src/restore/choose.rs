@@ -34,14 +34,14 @@ pub enum SilentRival {
 /// Lets `cluster` serve, and its rivals wait.
 ///
 /// # Errors
-/// Refuses if that cluster has no rival or could not serve, or if a rival could not wait.
+/// Refuses if that cluster has no rival or could not serve.
 pub async fn choose(
     prober: &Prober,
     cluster: ClusterId,
     silent: SilentRival,
 ) -> Result<Chosen, Refusal> {
     let mut warnings = Vec::new();
-    let mut reports = prober.probe(cluster, &[], &mut warnings).await;
+    let mut reports = prober.probe(&[], &mut warnings).await;
     let choice = plan(cluster, reports.clone(), silent).map_err(|mut refusal| {
         refusal.reason.extend(warnings.iter().map(|warning| format!("; {warning}")));
         refusal
@@ -51,7 +51,7 @@ pub async fn choose(
     let mut request = CompareRequest::default();
     request.choice = Some(choice);
     reports.retain(|it| it.cluster() == cluster || rejected.contains(&it.cluster()));
-    let sending = reports.iter().map(|it| prober.ask(&it.address, cluster, request.clone()));
+    let sending = reports.iter().map(|it| prober.ask(&it.address, request.clone()));
 
     let mut is_stored = false;
     for (member, response) in reports.iter().zip(join_all(sending).await) {
@@ -90,13 +90,6 @@ fn plan(
     let chosen = Side::of(&members);
     chosen.retain_related(&mut reports);
     let rivals = || reports.iter().filter(|it| it.cluster() != cluster);
-    if let Some(older) = rivals().find(|it| it.is_of_older_release()) {
-        return Err(Refusal {
-            reason: format!("the member at {} runs a release before 0.5.0", older.address),
-            remedy: "stop or upgrade it first",
-        });
-    }
-
     let unreached = chosen.yields_to.iter().find(|id| !others.contains_key(id));
     if let Some(rival) = unreached.filter(|_| silent == SilentRival::MayServe) {
         return Err(Refusal {

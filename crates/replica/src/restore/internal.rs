@@ -1,5 +1,5 @@
 //! What the `quorate` command and the simulation need for restores, recoveries and offline backups. Not part of the
-//! released API.
+//! public API.
 
 use std::{path::Path, sync::Arc, time::Duration};
 

@@ -14,12 +14,12 @@ use quorate_tls::TlsError;
 use super::{internal::Options, stated_address};
 use crate::{
     bootstrap::{lineage, rivalry},
-    config::{self, ServerConfig},
+    config::{self, Config},
     consensus::membership::rivals::{Report, Side, by_cluster, inherited_write, is_quorum},
     security::Security,
     transport::{
         Lane, Transport,
-        grpc::{GrpcTransport, GrpcTransportExt, Timing},
+        grpc::{GrpcTransport, Timing},
     },
 };
 
@@ -62,15 +62,15 @@ impl Prober {
     ///
     /// # Errors
     /// Fails if that certificate cannot be used.
-    pub fn of(servers: &[ServerConfig]) -> Result<Self, TlsError> {
+    pub fn of(servers: &[Config]) -> Result<Self, TlsError> {
         let security = servers.first().map(Security::open).transpose()?.unwrap_or_default();
-        let raft = servers.first().map_or_else(config::Raft::default, |it| it.config.raft.clone());
+        let raft = servers.first().map_or_else(config::Raft::default, |it| it.raft.clone());
         let transport = GrpcTransport::secured(Timing::of(raft.election_max()), &security);
         let seeds = servers.iter().flat_map(|it| &it.seeds).flat_map(|it| it.addresses.clone());
-        let peers = servers.iter().flat_map(|it| it.config.cluster.peers()).map(|(_, it)| it);
+        let peers = servers.iter().flat_map(|it| it.cluster.peers()).map(|(_, it)| it);
         Ok(Self {
             timeout: 2 * raft.call_max(),
-            own: servers.iter().map(|it| stated_address(&it.config).peer).collect(),
+            own: servers.iter().map(|it| stated_address(it).peer).collect(),
             ..Self::new(Arc::new(transport), seeds.chain(peers).collect())
         })
     }
@@ -84,35 +84,29 @@ impl Prober {
 
     /// Returns whether a majority of some cluster's voters responds.
     pub async fn finds_quorum(&self) -> bool {
-        let reports = self.probe(ClusterId(0), &[], &mut Vec::new()).await;
+        let reports = self.probe(&[], &mut Vec::new()).await;
         by_cluster(reports).values().any(|reports| is_quorum(reports))
     }
 
     pub(super) async fn ask(
         &self,
         address: &str,
-        cluster: ClusterId,
         request: CompareRequest,
     ) -> Result<Option<Report>, String> {
         let Some(transport) = &self.transport else { return Ok(None) };
         let peer = transport.peer(MemberId(0), address, Lane::Control);
-        Report::ask(peer.as_ref(), address, cluster, request, self.timeout).await
+        Report::ask(peer.as_ref(), address, request, self.timeout).await
     }
 
     /// Asks the configured addresses and `more`, then the members that these know. Adds a warning
     /// for each that may run, but cannot be asked.
-    pub(super) async fn probe(
-        &self,
-        cluster: ClusterId,
-        more: &[String],
-        warnings: &mut Vec<String>,
-    ) -> Vec<Report> {
+    pub(super) async fn probe(&self, more: &[String], warnings: &mut Vec<String>) -> Vec<Report> {
         let (mut reports, mut asked) = (Vec::<Report>::new(), BTreeSet::from([String::new()]));
         for _ in 0..3 {
             let known = reports.iter().flat_map(Report::contacts);
             let all = self.addresses.iter().chain(&self.own).chain(more).chain(known);
             let new: Vec<_> = all.filter(|it| asked.insert((*it).clone())).cloned().collect();
-            let asking = new.iter().map(|it| self.ask(it, cluster, CompareRequest::default()));
+            let asking = new.iter().map(|it| self.ask(it, CompareRequest::default()));
             for (address, result) in new.iter().zip(join_all(asking).await) {
                 match result {
                     Ok(report) => reports.extend(report),
@@ -153,7 +147,7 @@ impl Source {
         let (former, revision) = (state.identity().cluster_id, state.revision().get());
         let waits = Waits::of_stale(&state);
         let mut source = Self::new(state, name, options, waits);
-        let mut reports = prober.probe(former, &[], &mut source.warnings).await;
+        let mut reports = prober.probe(&[], &mut source.warnings).await;
         reports.retain(|it| Some(it.cluster()) != joined);
         // Such a directory cannot be used while that coordinator runs: it is a drill, or a preparation.
         let is_taken = |own: &String| reports.iter().any(|it| it.address == *own);
@@ -220,8 +214,7 @@ impl Source {
         }
         let others = membership.nodes().filter(|(id, _)| **id != me.get());
         source.lineage.former_addresses.extend(others.map(|(_, node)| node.peer.clone()));
-        let reports =
-            prober.probe(own, &source.lineage.former_addresses, &mut source.warnings).await;
+        let reports = prober.probe(&source.lineage.former_addresses, &mut source.warnings).await;
         for (cluster, side, members) in source.rivals(reports) {
             if cluster == own {
                 source.compare_survivors(contents, members)?;
@@ -300,10 +293,7 @@ impl Source {
             let remedy = "start this member instead; to recover anyway, stop the others first";
             return self.refuse(cluster, has_quorum(cluster, &others), remedy);
         }
-        let is_newer = |it: &&Report| match it.is_legacy {
-            true => it.wire.last_write_revision > own.state.revision().get(),
-            false => it.last_log() > Some((term, index)),
-        };
+        let is_newer = |it: &&Report| it.last_log() > Some((term, index));
         let Some(best) = others.iter().filter(is_newer).max_by_key(|it| it.last_log()) else {
             self.warn_of(&others);
             return Ok(());
@@ -355,7 +345,7 @@ fn named(members: &[Report]) -> String {
 fn described(member: &Report) -> String {
     let log = match member.last_log() {
         Some((term, index)) => format!("last entry {term}/{index}"),
-        None => format!("applied revision {}, log unknown", member.wire.last_write_revision),
+        None => "empty log".to_owned(),
     };
     format!("{} ({log})", named(std::slice::from_ref(member)))
 }

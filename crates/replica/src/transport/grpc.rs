@@ -101,6 +101,11 @@ impl GrpcTransport {
         let connection = Connection::new(self.dialer.clone(), http2(endpoint, lane, self.timing));
         Ok(connections.entry(key).or_insert(Arc::new(connection)).clone())
     }
+
+    /// Creates a transport that uses the TLS settings of `security`.
+    pub fn secured(timing: Timing, security: &Security) -> Self {
+        Self::with(timing, security.to_peers(tcp(timing), HANDSHAKE_MAX.max(timing.connect)))
+    }
 }
 
 impl Transport for GrpcTransport {
@@ -297,12 +302,7 @@ impl Peer for GrpcPeer {
         &self,
         request: v1::PeerReplicationRequest,
     ) -> Result<v1::ReplicationResponse, PeerError> {
-        match self.forward().await?.replication(self.unary(request)).await {
-            Err(status) if status.code() == Code::Unimplemented => {
-                Err(PeerError::new(PeerErrorKind::Invalid, "it runs an older release"))
-            }
-            response => Ok(response?.into_inner()),
-        }
+        Ok(self.forward().await?.replication(self.unary(request)).await?.into_inner())
     }
 
     async fn read_index_in_term(
@@ -355,12 +355,7 @@ impl Peer for GrpcPeer {
     async fn compare(&self, request: v1::CompareRequest) -> Result<v1::CompareResponse, PeerError> {
         let mut client =
             v1::lineage_service_client::LineageServiceClient::new(self.channel().await?);
-        match client.compare(self.unary(request)).await {
-            Err(status) if status.code() == Code::Unimplemented => {
-                Err(PeerError::new(PeerErrorKind::Invalid, "it runs an older release"))
-            }
-            response => Ok(response?.into_inner()),
-        }
+        Ok(client.compare(self.unary(request)).await?.into_inner())
     }
 
     async fn hand_over(
@@ -381,17 +376,5 @@ impl Peer for GrpcPeer {
     ) -> Result<v1::ChangeMembersResponse, PeerError> {
         let request = self.with_timeout(request.wait_ms_max, request);
         Ok(self.forward().await?.change_members(request).await?.into_inner())
-    }
-}
-
-/// Methods of [`GrpcTransport`] for our other crates. This trait is not exported, so they are not public API.
-pub trait GrpcTransportExt {
-    /// Creates a transport that uses the TLS settings of `security`.
-    fn secured(timing: Timing, security: &Security) -> Self;
-}
-
-impl GrpcTransportExt for GrpcTransport {
-    fn secured(timing: Timing, security: &Security) -> Self {
-        Self::with(timing, security.to_peers(tcp(timing), HANDSHAKE_MAX.max(timing.connect)))
     }
 }

@@ -47,7 +47,6 @@ pub trait Transport: Send + Sync + 'static {
 
     /// Returns a handle to whichever coordinator is at this address. `None`: seeds are not
     /// supported.
-    #[doc(hidden)]
     fn seed(&self, _address: &str) -> Option<Arc<dyn seed::Seed>> {
         None
     }
@@ -60,17 +59,14 @@ pub type PeerStream<T> = BoxStream<'static, Result<T, PeerError>>;
 #[async_trait]
 pub trait Peer: Send + Sync + 'static {
     /// Waits until the connection is open, or dialing has failed.
-    #[doc(hidden)]
     async fn connect(&self) -> Result<(), PeerError> {
         Ok(())
     }
 
     /// Closes a connection that makes no progress. The next call opens a new one.
-    #[doc(hidden)]
     fn disconnect(&self) {}
 
     /// Returns how many attempts to open the connection have failed.
-    #[doc(hidden)]
     fn failed_dials(&self) -> u64 {
         0
     }
@@ -124,13 +120,10 @@ pub trait Peer: Send + Sync + 'static {
     ) -> Result<v1::ReadIndexResponse, PeerError>;
 
     /// Like `read_index`, and confirms the peer's leadership.
-    #[doc(hidden)]
     async fn read_index_in_term(
         &self,
         request: v1::ReadIndexInTermRequest,
-    ) -> Result<v1::ReadIndexResponse, PeerError> {
-        self.read_index(v1::ReadIndexRequest { header: request.header }).await
-    }
+    ) -> Result<v1::ReadIndexResponse, PeerError>;
 
     /// Forwards session keep-alives to the leader.
     async fn keep_alive(
@@ -139,50 +132,31 @@ pub trait Peer: Send + Sync + 'static {
     ) -> Result<v1::ForwardedKeepAlivesResponse, PeerError>;
 
     /// Asks whether the peer's replication has stalled, and a leader for the fault tolerance.
-    #[doc(hidden)]
     async fn replication(
         &self,
-        _request: v1::PeerReplicationRequest,
-    ) -> Result<v1::ReplicationResponse, PeerError> {
-        Err(PeerError::new(PeerErrorKind::Invalid, "the transport cannot ask about replication"))
-    }
+        request: v1::PeerReplicationRequest,
+    ) -> Result<v1::ReplicationResponse, PeerError>;
 
     /// Asks the leader how long a session has left.
-    #[doc(hidden)]
     async fn remaining(
         &self,
-        _request: v1::RemainingRequest,
-    ) -> Result<v1::RemainingResponse, PeerError> {
-        Err(PeerError::new(PeerErrorKind::Invalid, "the transport cannot ask for deadlines"))
-    }
+        request: v1::RemainingRequest,
+    ) -> Result<v1::RemainingResponse, PeerError>;
 
     /// Asks whether the peer's disk is fast enough for an election.
-    #[doc(hidden)]
     async fn test_disk(
         &self,
-        _request: v1::TestDiskRequest,
-    ) -> Result<v1::TestDiskResponse, PeerError> {
-        Err(PeerError::new(PeerErrorKind::Invalid, "the transport cannot test disks"))
-    }
+        request: v1::TestDiskRequest,
+    ) -> Result<v1::TestDiskResponse, PeerError>;
 
     /// Sends the membership to a member that may have restarted.
-    #[doc(hidden)]
     async fn notify(
         &self,
-        _notice: v1::MembershipNotice,
-    ) -> Result<v1::MembershipNoticeResponse, PeerError> {
-        Err(PeerError::new(PeerErrorKind::Invalid, "the transport cannot send memberships"))
-    }
+        notice: v1::MembershipNotice,
+    ) -> Result<v1::MembershipNoticeResponse, PeerError>;
 
-    /// Exchanges reports with a member of any cluster. [`PeerErrorKind::Invalid`]: the peer or the
-    /// transport does not know the call.
-    #[doc(hidden)]
-    async fn compare(
-        &self,
-        _request: v1::CompareRequest,
-    ) -> Result<v1::CompareResponse, PeerError> {
-        Err(PeerError::new(PeerErrorKind::Invalid, "the transport cannot exchange reports"))
-    }
+    /// Exchanges reports with a member of any cluster.
+    async fn compare(&self, request: v1::CompareRequest) -> Result<v1::CompareResponse, PeerError>;
 
     /// Asks the leader to transfer leadership. The request carries its own timeout.
     async fn hand_over(

@@ -193,15 +193,9 @@ impl RaftService for PeerServer {
             async move { peer.heartbeat(request).await }
         });
         let mut response = self.outgoing(responses.boxed());
+        // Without this echo, a leader of 0.6.0 would switch to a unary call that no longer exists.
         response.metadata_mut().insert(MARK, mark);
         Ok(response)
-    }
-
-    async fn heartbeat(
-        &self,
-        request: Request<v1::AppendRequest>,
-    ) -> Result<Response<v1::AppendResponse>, Status> {
-        Ok(Response::new(self.peer.heartbeat(request.into_inner()).await?))
     }
 
     async fn vote(

@@ -2,6 +2,35 @@
 //!
 //! Invariant: a crashed member's former life reaches neither its disk nor the network again;
 //! what still runs of it is waited for at [`SimCluster::shutdown`].
+//!
+//! ```
+//! use std::time::Duration;
+//! use quorate_core::MemberId;
+//! use quorate_replica::outcome::Freshness;
+//! use quorate_testkit::{SimCluster, SimOptions, put};
+//! use tokio::time::Instant;
+//!
+//! # #[tokio::main(flavor = "current_thread", start_paused = true)]
+//! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! let mut cluster = SimCluster::start(SimOptions::default()).await?;
+//! let leader = cluster.leader(Duration::from_secs(10)).await?;
+//!
+//! // Write through a follower, while the other one has crashed.
+//! let mut others = cluster.members().filter(|id| *id != leader);
+//! let (writer, victim) = (others.next().unwrap(), others.next().unwrap());
+//! drop(others);
+//! cluster.crash(victim);
+//! let deadline = Instant::now() + Duration::from_secs(5);
+//! cluster.coordinator(writer)?.propose(put("key", "value"), deadline).await?;
+//!
+//! // It comes back with what it had synced, and catches up.
+//! cluster.restart(victim).await?;
+//! let agreed = cluster.converge(Duration::from_secs(30)).await?;
+//! assert_eq!(agreed.revision.get(), 2, "the settings of a new cluster, and what was written");
+//! cluster.shutdown().await;
+//! # Ok(())
+//! # }
+//! ```
 
 mod internal;
 mod member;
@@ -17,7 +46,7 @@ use quorate_core::{
 use quorate_grpc::watch::WatchServer;
 use quorate_node::{
     StartError,
-    config::{Advertise, Cluster, Config, Member, Raft, ServerConfig},
+    config::{Advertise, Cluster, Config, Member, Raft},
     health::Checks,
 };
 use quorate_replica::outcome::Role;
@@ -36,7 +65,7 @@ use crate::{
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
 /// Changes the configuration of each member.
-type Change = Arc<dyn Fn(&mut ServerConfig) + Send + Sync>;
+type Change = Arc<dyn Fn(&mut Config) + Send + Sync>;
 
 /// The configuration of a simulated cluster.
 #[derive(Debug, Clone)]
@@ -118,7 +147,8 @@ impl SimCluster {
         Self::start_at(Level::NEWEST, options).await
     }
 
-    /// Like [`SimCluster::start`], with members that support only this feature level.
+    /// Like [`SimCluster::start`], with members that support only this feature level. Below [`Level::SERVED_MIN`], they
+    /// serve at it, which is only good for writing old data.
     ///
     /// # Errors
     /// [`StartError`] of the first member that did not start.
@@ -149,9 +179,9 @@ impl SimCluster {
 
     fn add(&mut self, id: MemberId, level: Level, cluster: Cluster) {
         let config = Config { raft: self.options.raft.clone(), ..Config::new(id, "/", cluster) };
-        let mut server = ServerConfig::from(config);
+        let mut server = config;
         let Member { peer, client, .. } = address(id);
-        server.config.advertise = Advertise { peer: Some(peer), client: Some(client) };
+        server.advertise = Advertise { peer: Some(peer), client: Some(client) };
         (self.change)(&mut server);
         self.members.insert(id, SimMember::new(server, level, &self.options));
     }

@@ -337,7 +337,7 @@ impl Faults {
         let all: Vec<_> = self.coordinators().map(known).collect();
         let old = all.iter().filter(|(_, known, _)| *known < Level::NEWEST);
         let old: Vec<MemberId> = old.map(|(id, ..)| *id).collect();
-        if let Some((id, _, level)) = all.iter().find(|(.., level)| *level > Level::OLDEST)
+        if let Some((id, _, level)) = all.iter().find(|(.., level)| *level > Level::SERVED_MIN)
             && !old.is_empty()
         {
             return Err(format!("member {id} is at level {level}, and {old:?} do not know it"));

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! Coordinators and the client library are the real ones; disks, network and clocks are simulated.
-//! Each simulation is an upgrade, too: members begin with an older release, and come back from a fault
+//! Each simulation is an upgrade, too: members begin with the previous release, and come back from a fault
 //! with the newest. [`run`] lets programs use the cluster while faults hit the members and the
 //! programs' own hosts. Then it heals everything, waits until all have recovered, and checks what
 //! everybody saw against each invariant, one file each in `invariant`. `liveness` checks that the
@@ -88,7 +88,8 @@ pub(crate) async fn course(simulation: Simulation, variation: Variation) -> Repo
     let mut random = StdRng::seed_from_u64(simulation.seed);
     let story = Story::begin();
     let options = options(simulation, &mut random);
-    let started = SimCluster::start_checked(Level::OLDEST, options, |server| server.etcd = true);
+    let started =
+        SimCluster::start_checked(Level::SERVED_MIN, options, |server| server.etcd = true);
     let mut faults = match started.await {
         Ok(cluster) => Faults::new(cluster, story.clone(), random.random()),
         Err(error) => return Report::failed(simulation, format!("no cluster: {error}")),

@@ -15,10 +15,6 @@
 //! connection know it. One holder's renewal does not extend another connection, such as one made with a stolen copy of
 //! the old key.
 //!
-//! Release 0.2.0 uses the channel binding instead, which is not a secret (RFC 9266, section 4). The ALPN protocol of the
-//! open connection selects the label. Invariant: a connection has one binding. The handshake authenticates that choice,
-//! so neither a third party nor a later renewal can downgrade it.
-//!
 //! The client renews when its own certificate changes, and before it gives up on the server's. If a renewal fails, or
 //! the peer does not know this protocol, the connection lasts as long as the old certificates do.
 
@@ -32,13 +28,12 @@ use rustls::ConnectionCommon;
 /// The ALPN protocol of a renewal.
 pub(crate) const PROTOCOL: &[u8] = b"quorate-renewal/1";
 
-/// The ALPN protocol of HTTP/2 on a connection whose binding has [`LABEL`]. Both sides prefer it to `h2`.
+/// The ALPN protocol of HTTP/2 on a connection that can be renewed. Both sides prefer it to `h2`. Without it, a peer
+/// of 0.6.0 would derive the binding from another label.
 pub(crate) const HTTP_2: &[u8] = b"quorate-h2/1";
 
 /// Labels that begin with `EXPERIMENTAL` are for private use (RFC 5705, section 4).
 const LABEL: &[u8] = b"EXPERIMENTAL quorate certificate renewal";
-/// The label on all other connections, whose peer may be of release 0.2.0.
-const RELEASED_LABEL: &[u8] = b"EXPORTER-Channel-Binding";
 
 /// Longest sleep of a monitor, which bounds the effect of a clock jump.
 const SLEEP_MAX: Duration = Duration::from_secs(5);
@@ -53,6 +48,5 @@ pub(crate) type Binding = [u8; 32];
 
 /// The binding of a connection whose handshake is complete.
 pub(crate) fn binding<Side>(connection: &ConnectionCommon<Side>) -> std::io::Result<Binding> {
-    let label = if connection.alpn_protocol() == Some(HTTP_2) { LABEL } else { RELEASED_LABEL };
-    connection.export_keying_material([0; 32], label, None).map_err(std::io::Error::other)
+    connection.export_keying_material([0; 32], LABEL, None).map_err(std::io::Error::other)
 }

@@ -1,13 +1,12 @@
-//! Which binding renews a connection, between peers of this release and with those of 0.2.0.
+//! Which binding renews a connection.
 
-use std::{net::SocketAddr, sync::Arc};
+use std::net::SocketAddr;
 
 use rustls::ConnectionCommon;
-use tokio::time::timeout;
-use tokio_rustls::{TlsAcceptor, TlsStream, client};
+use tokio_rustls::{TlsStream, client};
 
 use super::{
-    validity::{PATIENCE, connect, echo, serve},
+    validity::{connect, serve},
     *,
 };
 use crate::{
@@ -18,9 +17,8 @@ use crate::{
     renewal::binding,
 };
 
-/// The wire format of 0.2.0, spelled out so that it cannot change with the code under test.
+/// The wire format, spelled out so that it cannot change with the code under test.
 const RENEWAL: &[u8] = b"quorate-renewal/1";
-const RELEASED_PROTOCOLS: [&[u8]; 3] = [b"h2", b"http/1.1", RENEWAL];
 const RENEWED: u8 = 0;
 const UNKNOWN_CONNECTION: u8 = 1;
 
@@ -41,7 +39,7 @@ async fn renew(own: &Certificates, to: SocketAddr, binding: [u8; 32]) -> u8 {
 }
 
 #[tokio::test]
-async fn the_channel_binding_renews_only_connections_of_released_clients() {
+async fn the_secret_binding_renews_a_connection_and_the_public_channel_binding_does_not() {
     let (dir, ca) = (tempfile::tempdir().unwrap(), authority("cluster"));
     let files = write(dir.path(), "node", &[&ca], &member(&ca, "node"));
     let own = Certificates::open(files.clone()).unwrap();
@@ -51,38 +49,4 @@ async fn the_channel_binding_renews_only_connections_of_released_clients() {
     let TlsStream::Client(tls) = &new.tls else { panic!() };
     assert_eq!(renew(&own, address, channel_binding(tls.get_ref().1)).await, UNKNOWN_CONNECTION);
     assert_eq!(renew(&own, address, binding(tls.get_ref().1).unwrap()).await, RENEWED);
-
-    let released = open(&own, address, b"h2").await;
-    let public = channel_binding(released.get_ref().1);
-    let mut released = Stream::Tls(Box::new(released.into()));
-    echo(&mut released).await.unwrap();
-    assert_eq!(renew(&own, address, public).await, RENEWED);
-}
-
-#[tokio::test]
-async fn a_released_server_is_sent_the_channel_binding() {
-    let (dir, ca) = (tempfile::tempdir().unwrap(), authority("cluster"));
-    let own = Certificates::open(write(dir.path(), "node", &[&ca], &member(&ca, "node"))).unwrap();
-    let alice = || write(dir.path(), "alice", &[&ca], &client(&ca, "alice"));
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let accept = async || {
-        let config = Handshake::new(own.now(), Allowlist::Any, true).server(&RELEASED_PROTOCOLS);
-        let tcp = listener.accept().await.unwrap().0;
-        TlsAcceptor::from(Arc::new(config.unwrap())).accept(tcp).await.unwrap()
-    };
-    let echoing = async {
-        let mut open = accept().await;
-        let byte = open.read_u8().await.unwrap();
-        open.write_u8(byte).await.unwrap();
-        open
-    };
-    let (connected, open) = tokio::join!(connect(alice(), listener.local_addr().unwrap()), echoing);
-    let _connected = connected.unwrap();
-    assert_eq!(open.get_ref().1.alpn_protocol(), Some(&b"h2"[..]));
-
-    alice();
-    let (mut renewal, mut sent) = (timeout(PATIENCE, accept()).await.unwrap(), [0; 32]);
-    renewal.read_exact(&mut sent).await.unwrap();
-    assert_eq!(renewal.get_ref().1.alpn_protocol(), Some(RENEWAL));
-    assert_eq!(sent, channel_binding(open.get_ref().1));
 }

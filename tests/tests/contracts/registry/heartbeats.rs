@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use quorate_client::{Client, Reason, registry::shard_sets::ShardSetOptions};
 use quorate_core::{
-    Level, MemberId,
+    MemberId,
     fixtures::{name, partition},
 };
 use quorate_testkit::{
-    SimCluster, SimOptions,
+    SimCluster,
     internal::{Channel, simulated, until},
 };
 use serde_json::{Value, json};
@@ -321,13 +321,4 @@ async fn a_merged_partition_is_given_back_with_the_cause() {
         routes.iter().any(|route| route.error.contains("several shards"))
     })
     .await;
-}
-
-#[tokio::test(crate = "simulated")]
-async fn a_cluster_that_could_not_apply_a_release_refuses_the_first_call() {
-    let cluster = SimCluster::start_at(Level::new(11), SimOptions::default()).await.unwrap();
-    cluster.wait_until_serving().await;
-    cluster.client().create_shard_set(&name("carts"), 1, ShardSetOptions::default()).await.unwrap();
-    let refusal = Worker::new(&cluster, 1, "a").refusal().await;
-    assert_error(&refusal, Code::FailedPrecondition, Reason::LevelTooLow);
 }

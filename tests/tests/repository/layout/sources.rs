@@ -1,5 +1,5 @@
-//! What every source file promises: docs at the top, nothing unfinished, no silenced lints, and no
-//! watch channel locked in a `select!` handler.
+//! What every source file promises: docs at the top, nothing unfinished, no silenced lints, no
+//! watch channel locked in a `select!` handler, and no rule of a replayed feature level outside `core` and `storage`.
 //!
 //! Works on parsed sources, not on text: strings and comments never count.
 
@@ -9,7 +9,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use proc_macro2::{TokenStream, TokenTree};
+use proc_macro2::{Delimiter, TokenStream, TokenTree};
 use syn::{Attribute, Item, ItemMod, Meta};
 
 const FOLDERS: &[&str] = &["crates", "tests", "jepsen"];
@@ -54,7 +54,7 @@ pub(crate) struct Source {
 type Rule = fn(&Source) -> Vec<String>;
 
 const RULES: &[Rule] =
-    &[module_docs, forbidden_macros, allow_attributes, system_calls, watch_guards];
+    &[module_docs, forbidden_macros, allow_attributes, system_calls, watch_guards, replayed_levels];
 
 /// What breaks a rule in any source file. All rules at once: parsing takes longer than they do.
 pub(crate) fn violations(root: &Path) -> Vec<String> {
@@ -101,6 +101,53 @@ fn allow_attributes(source: &Source) -> Vec<String> {
         }
     });
     found
+}
+
+/// Finds what could test for a feature level below the served ones. `core` keeps its constants for them private, which
+/// leaves the lowest level, and levels that are given by number.
+fn replayed_levels(source: &Source) -> Vec<String> {
+    const SERVED_MIN: u8 = 12;
+    let path = source.path.to_string_lossy();
+    let is_product = path.starts_with("crates/") && path.split('/').nth(2) == Some("src");
+    let mut found = Vec::new();
+    if source.test_only || !is_product || path.starts_with("crates/storage/") {
+        return found;
+    }
+
+    let product = source.text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
+    let is_replayed = |number: &str| number.parse().is_ok_and(|level: u8| level <= SERVED_MIN);
+    let is_core = path.starts_with("crates/core/");
+    each_tokens(product, &["Level"], &mut |window| {
+        let Some(TokenTree::Ident(first)) = window.first() else { return };
+        let words: Vec<_> = window.iter().take(8).map(word).collect();
+        let words: Vec<_> = words.iter().map(String::as_str).collect();
+        let is_violation = match words[..] {
+            ["pub", "const", name, ":", "Level", "=", "Level", number] => {
+                name.starts_with("WITH_") && is_replayed(number)
+            }
+            ["Level", ":", ":", "OLDEST", ..] => !is_core,
+            ["Level", ":", ":", "new", number, ..] => !is_core && is_replayed(number),
+            _ => false,
+        };
+        if is_violation {
+            let line = first.span().start().line;
+            found.push(format!(
+                ":{line}: only `core` and `storage` may know the feature levels up to {SERVED_MIN}"
+            ));
+        }
+    });
+    found
+}
+
+/// Returns a token as text, or the content of a pair of parentheses.
+fn word(token: &TokenTree) -> String {
+    match token {
+        TokenTree::Group(group) if group.delimiter() == Delimiter::Parenthesis => {
+            group.stream().to_string()
+        }
+        TokenTree::Group(_) => String::new(),
+        token => token.to_string(),
+    }
 }
 
 fn system_calls(source: &Source) -> Vec<String> {
@@ -258,6 +305,20 @@ mod tests {
         let found = |path: &str| system_calls(&Source { path: path.into(), ..source(text) }).len();
         assert_eq!((found("crates/node/src/a.rs"), found("crates/platform/src/a.rs")), (3, 0));
         assert_eq!(found("crates/worker/src/a.rs"), 2);
+    }
+
+    #[test]
+    fn a_gate_on_a_replayed_level_is_found_outside_core_and_storage() {
+        let found =
+            |path: &str, text| replayed_levels(&Source { path: path.into(), ..source(text) }).len();
+        let gates = "fn f() { a < Level::new(12); a == Level::OLDEST; a < Level::new(13); }";
+        assert_eq!(found("crates/grpc/src/a.rs", gates), 2);
+        assert_eq!(found("crates/core/src/a.rs", gates), 0);
+        assert_eq!(found("crates/storage/src/a.rs", gates), 0);
+
+        let constants = "pub const WITH_A: Level = Level(12); pub const WITH_B: Level = Level(13);
+                         pub(crate) const WITH_C: Level = Level(7);";
+        assert_eq!(found("crates/core/src/a.rs", constants), 1);
     }
 
     #[test]

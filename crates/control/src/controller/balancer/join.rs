@@ -10,7 +10,6 @@ use quorate_core::{
     internal::{
         owned_by,
         policy::{PolicyCommand, active, digest, is_served, plans_shares},
-        status::WITH_BREAKERS,
         unsettled,
     },
     registry::plan::{Basis, Move},
@@ -85,13 +84,11 @@ impl Shares {
         waiting.extend(Holds::of(state, now_ms).closed);
         let settled = settled(state, &(&self.joiners.due - &waiting));
         self.awaited = (settled.len() < self.joiners.due.len()).then(|| digest(state));
-        self.is_settled = moves.is_empty() && (settled.is_empty() || state.level() < WITH_BREAKERS);
+        self.is_settled = moves.is_empty() && settled.is_empty();
 
         let batches = moves.chunks(self.batch.size(state.settings(), 1)).take(COMMANDS_MAX);
         let mut acts: Vec<Action> = batches.map(|moves| command(state, moves)).collect();
-        if state.level() >= WITH_BREAKERS {
-            acts.extend(settled.chunks(MOVES_MAX).map(settle));
-        }
+        acts.extend(settled.chunks(MOVES_MAX).map(settle));
         acts
     }
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use quorate_core::{
-    Command, Level, Partition, PartitionId, PartitionState, Replicas,
-    fixtures::{empty_state, name, partition},
+    Command, Partition, PartitionId, PartitionState, Replicas,
+    fixtures::{name, partition},
     internal::{
         policy::{PolicyCommand, is_served, suspects},
         replicas::{of_partition, promotable, standbys_of},
@@ -20,7 +20,7 @@ use super::{
     agent::Agent,
     for_each_seed,
     policies::{fleet, move_to, names, only_serving},
-    replicas::{copy, drain, set, set_in, shares},
+    replicas::{copy, drain, set, shares},
     world::{TICK_MS, World},
 };
 use crate::controller::balancer::plan_now;
@@ -295,24 +295,6 @@ fn a_resize_whose_children_fail_costs_one_shard_whatever_else_happens() {
     world.unloadable.clear();
     world.run(60_000);
     assert_eq!((unsplit(&world), world.unserved()), (0, 0));
-}
-
-#[test]
-fn a_resize_keeps_its_bound_below_the_gates_level_and_through_the_upgrade() {
-    let mut world = set_in(World::at_level(empty_state(), Level::new(10)), 3, 16, 0);
-    world.agents.values_mut().for_each(|it| it.hangs = true);
-    world.policy(PolicyCommand::Resize(name("s"), 32)).unwrap();
-    world.run(10_000);
-    let releasing = |world: &World| {
-        world.state.all::<Partition>().filter(|it| it.1.state == PartitionState::Releasing).count()
-    };
-    assert_eq!(releasing(&world), 1);
-
-    world.apply(Command::RaiseLevel { to: Level::NEWEST });
-    world.run(10_000);
-    assert_eq!(releasing(&world), 1);
-    world.agents.values_mut().for_each(|it| it.hangs = false);
-    assert_eq!((world.run(60_000), unsplit(&world)), (32, 0), "each shard is loaded once");
 }
 
 #[test]

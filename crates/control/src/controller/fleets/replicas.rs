@@ -101,7 +101,7 @@ fn check_grant(world: &World, before: &State, id: &PartitionId, old: &Partition)
         is_active || promoted.is_some() && promotable(before, id).is_empty(),
         "{id} went to the draining {owner:?}"
     );
-    // A worker of an earlier release can only be a cold target.
+    // A worker that keeps no standbys can only be a cold target.
     let is_old_target = old.target.as_ref() == Some(&owner.worker)
         && world.agents[&owner.worker].follows_ms.is_none();
     let is_sound = |worker: &&Name| {
@@ -174,10 +174,7 @@ fn define_set(world: &mut World, count: u32, standbys: u32) -> Command {
 }
 
 pub(super) fn set(copies: usize, count: u32, standbys: u32) -> World {
-    set_in(World::new(), copies, count, standbys)
-}
-
-pub(super) fn set_in(mut world: World, copies: usize, count: u32, standbys: u32) -> World {
+    let mut world = World::new();
     world.checks_copies = true;
     (0..copies).for_each(|it| world.add(&format!("w{it}"), copy(it, count)));
     let command = define_set(&mut world, count, standbys);

@@ -69,10 +69,6 @@ impl World {
 
     /// Starts from a state of the first release, as after an upgrade.
     pub(super) fn of(state: State) -> Self {
-        Self::at_level(state, Level::NEWEST)
-    }
-
-    pub(super) fn at_level(state: State, level: Level) -> Self {
         let mut world = Self {
             state,
             now_ms: 1_700_000_000_000,
@@ -93,7 +89,7 @@ impl World {
             leads_from_ms: 0,
         };
         world.apply(default_settings_command().unwrap());
-        world.apply(Command::RaiseLevel { to: level });
+        world.apply(Command::RaiseLevel { to: Level::NEWEST });
         world
     }
 

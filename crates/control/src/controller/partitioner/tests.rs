@@ -30,6 +30,7 @@ impl Cluster {
         let identity = Identity { cluster_id: ClusterId(1), restore_epoch: RestoreEpoch(1) };
         let owner = Owner { worker: name("w"), session: Default::default() };
         let mut cluster = Self { state: State::new(identity), now_ms: 1_000_000, owner };
+        cluster.run(&Command::RaiseLevel { to: Level::NEWEST });
         let open = Command::OpenSession { ttl_ms: 5_000, label: "".into() };
         let Reply::OpenSession { id: session, .. } = cluster.run(&open) else {
             panic!("no session")
@@ -235,7 +236,6 @@ fn what_was_split_is_not_merged_by_the_same_load() {
 #[test]
 fn what_takes_a_whole_worker_is_split_when_others_are_free_and_merged_again_when_it_is_calm() {
     let mut cluster = Cluster::new(2);
-    cluster.run(&Command::RaiseLevel { to: Level::NEWEST });
     let mut partitioner = Partitioner::default();
     let mut look = |cluster: &mut Cluster, after_ms: u64| -> Vec<String> {
         cluster.now_ms += after_ms;
@@ -280,7 +280,6 @@ fn what_takes_a_whole_worker_is_split_when_others_are_free_and_merged_again_when
 #[test]
 fn a_number_that_somebody_asks_for_replaces_that_of_the_leader() {
     let mut cluster = Cluster::new(2);
-    cluster.run(&Command::RaiseLevel { to: Level::NEWEST });
     cluster.report(0, 95);
     assert_eq!(cluster.look().len(), 1);
     let Some(Record::Network(network)) =

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, fmt};
 
 use quorate_core::{
     AllocationState, Key, Kind, Name, PartitionId, Pool, Record, RecordValue as _, Resources,
-    State, Worker, base::level::WITH_RESIZED_GRANTS, internal::lease::units_of,
+    State, Worker, internal::lease::units_of,
 };
 
 /// A provider of the resources that additional instances need.
@@ -152,7 +152,7 @@ pub(super) fn sources(state: &State, partition: &PartitionId, owner: Option<&Nam
     let network = state.get(&Key::network(&partition.network));
     let network = network.and_then(|it| quorate_core::Network::of(&it.value));
     let from = network.and_then(|network| network.spec.policy.source());
-    if let Some((pool, tenant)) = from.filter(|_| state.level() >= WITH_RESIZED_GRANTS) {
+    if let Some((pool, tenant)) = from {
         let mut required = state.required_by(partition).filter_map(|id| state.allocation(id));
         if required.any(|it| matches!(it.state, AllocationState::Granted(_))) {
             sources.push(Source::Pool(pool.clone()));

@@ -41,7 +41,7 @@ use std::time::Duration;
 use quorate_core::{
     Command, Kind, Revision, SessionId, Settings, State,
     internal::{
-        policy::{self, PolicyCommand, Purpose, has_gate},
+        policy::{self, PolicyCommand, Purpose},
         replicas::ReplicaStep,
         timing::{PASS_MS, PLAN_MS, TICK_MS},
     },
@@ -238,12 +238,8 @@ fn moves(
     };
 
     let reason = "a planned move begins";
-    let mut acts = if has_gate(state) {
-        let admitted = successors(view, state, at(Step::Release), now.unix_ms);
-        batches(PolicyCommand::Admit, &admitted, size, reason)
-    } else {
-        batches(PolicyCommand::Advance, &at(Step::Release), size, reason)
-    };
+    let admitted = successors(view, state, at(Step::Release), now.unix_ms);
+    let mut acts = batches(PolicyCommand::Admit, &admitted, size, reason);
 
     let reason = "a move is cancelled, since earlier ones have failed";
     acts.extend(batches(PolicyCommand::Cancel, &at(Step::Cancel), size, reason));

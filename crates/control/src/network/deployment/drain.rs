@@ -7,8 +7,8 @@ use quorate_core::{
     internal::{
         deployment::{
             AWAITED_CALLER, DRAIN, DRAINED, Deployment, Found, below, callers_prefix,
-            confirmations_prefix, counted_up_to, find, has_deployments, has_fired, journal_key,
-            lock_key, orders_prefix, pause_key, pending_key, source_id, two_numbers,
+            confirmations_prefix, counted_up_to, find, has_fired, journal_key, lock_key,
+            orders_prefix, pause_key, pending_key, source_id, two_numbers,
         },
         logical_id, network_key,
     },
@@ -61,7 +61,7 @@ fn has_confirmed_pause(state: &State, name: &Name) -> bool {
 
 /// The pause key, if the leader has yet to mark it as drained.
 pub(super) fn unconfirmed_pause<'a>(state: &'a State, name: &Name) -> Option<Found<'a>> {
-    find(state, pause_key(name)).filter(|it| it.entry.value != DRAINED && has_deployments(state))
+    find(state, pause_key(name)).filter(|it| it.entry.value != DRAINED)
 }
 
 /// Describes what the drain or stop is waiting for, as text to follow "waiting for". Returns `None`
@@ -121,16 +121,12 @@ fn stranded_caller(state: &State, name: &Name, process: &str) -> Option<String> 
         return None;
     }
     // A running process awaits its recorded callers before its worker confirms.
-    if let Some((suffix, record)) = below(state, callers_prefix(name, process)).next()
-        && !runs(state, name, process)
-    {
-        let run = printable(suffix.split(|byte| *byte == b'/').next()?);
-        return Some(format!("caller {run} at {}", printable(&record.entry.value)));
+    let (suffix, record) = below(state, callers_prefix(name, process)).next()?;
+    if runs(state, name, process) {
+        return None;
     }
-    // Callers also announce themselves, since workers of release 0.5 do not record them.
-    let announced = network_key(&name, format_args!("status/caller/{process}/"));
-    let (run, _) = below(state, announced).next()?;
-    Some(format!("caller {}", printable(run)))
+    let run = printable(suffix.split(|byte| *byte == b'/').next()?);
+    Some(format!("caller {run} at {}", printable(&record.entry.value)))
 }
 
 /// Returns the beginning of what a worker has written, as one line.
@@ -171,7 +167,7 @@ pub(super) fn unfinished<'a>(state: &'a State, name: &Name) -> Option<&'a str> {
         let is_ahead = numbers("position", *process).is_some_and(|(number, _)| {
             let bound =
                 numbers("sent", *process).filter(|(of, _)| *of == number).map(|(_, bound)| bound);
-            // Older workers store no bound.
+            // A position from an earlier release may have no stored bound.
             let bound = bound.or_else(|| {
                 let counted = counted.get_or_insert_with(|| highest_counted(state, name));
                 counted.get(&source_id(name.as_str(), process)).copied()

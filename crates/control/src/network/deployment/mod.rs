@@ -28,12 +28,9 @@ mod tests;
 use quorate_core::{
     Command, Entry, Key, KeyRange, Kind, Name, NetworkSpec, Operation, Precondition, Record,
     Rejection, Revision, State, Test, Transaction, Worker,
-    internal::{
-        PROTOCOL_LABEL,
-        deployment::{
-            DRAIN, DRAINED, Deployment, Found, PendingDefinition, STOP, confirmations_prefix, find,
-            has_deployments, journal_key, lock_key, paths_key, pause_key, pending_key,
-        },
+    internal::deployment::{
+        DRAIN, DRAINED, Deployment, Found, PendingDefinition, STOP, confirmations_prefix, find,
+        journal_key, lock_key, paths_key, pause_key, pending_key,
     },
     registry::component::component_label,
 };
@@ -70,7 +67,7 @@ pub(crate) enum Step {
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Waited {
     /// Partitions have been unchanged long enough for new owners to have withdrawn their
-    /// confirmations, and for callers to have announced their messages to lost owners.
+    /// confirmations.
     pub(crate) is_settled: bool,
     /// The grace period for workers to comply with a forced stop has expired.
     pub(crate) is_overdue: bool,
@@ -78,7 +75,7 @@ pub(crate) struct Waited {
 
 /// Returns a network's deployment and the revision that stored it.
 pub fn deployment(state: &State, name: &Name) -> Option<(Deployment, Revision)> {
-    let found = find(state, pending_key(name)).filter(|_| has_deployments(state))?;
+    let found = find(state, pending_key(name))?;
     Some((Deployment::decode(&found.entry.value)?, found.modified))
 }
 
@@ -99,8 +96,7 @@ pub fn route(state: &State, name: &Name, wanted: &PendingDefinition) -> Result<R
         let workers: Vec<_> =
             live_workers(state, &network.spec).filter(|(_, it)| state.may_run(it, name)).collect();
         let is_at_rest = || {
-            // Callers need a moment to announce their in-flight messages. The leader waits for
-            // that.
+            // A caller may still have messages in flight.
             workers.is_empty()
                 && unfinished(state, name).is_none()
                 && !drain::may_have_callers(state, name)
@@ -111,19 +107,10 @@ pub fn route(state: &State, name: &Name, wanted: &PendingDefinition) -> Result<R
         {
             return Ok(Route::Now(None));
         }
-        let outdated = workers.iter().find(|(_, it)| !it.labels.contains_key(PROTOCOL_LABEL.0));
-        let obstacle = outdated.map(|(worker, _)| format!("worker {worker} is of version 0.1"));
-        let obstacle = obstacle
-            .or_else(|| {
-                (!has_deployments(state)).then(|| "the cluster is below feature level 9".into())
-            })
-            .or_else(|| {
-                (wanted.force && is_too_large(state, wanted)).then(|| "it was forced".into())
-            });
-        if let Some(why) = obstacle {
-            return Ok(Route::Now(Some(format!(
-                "the network was not drained, because {why}: messages in flight may fail or count twice"
-            ))));
+        if wanted.force && is_too_large(state, wanted) {
+            let warning = "the network was not drained, because it was forced: messages in flight \
+                           may fail or count twice";
+            return Ok(Route::Now(Some(warning.to_owned())));
         }
     }
     let deployment = Deployment::Pending(wanted.clone().into());

@@ -139,7 +139,7 @@ fn a_pause_is_confirmed_only_when_nothing_is_left() {
     assert_eq!(run(&mut state), ["is paused and drained"]);
     assert!(status(&state, &name("n")).waits_for.is_empty() && !is_active(&state, &name("n")));
 
-    set(&mut state, "status/caller/a/1", "");
+    set(&mut state, "deploy/callers/a/1f/a", "10.0.0.7:4000");
     assert_eq!(status(&state, &name("n")).waits_for, "", "the pause holds that caller");
 }
 
@@ -154,28 +154,6 @@ fn a_firing_that_was_stopped_in_flight_is_drained() {
 }
 
 #[test]
-fn an_announced_caller_is_awaited_although_its_process_has_a_new_owner() {
-    let mut state = with_network("a>b");
-    set(&mut state, "status/caller/a/1", "");
-    submit(&mut state, &definition("a>x x>b"));
-    let owner = register_worker(&mut state, "w");
-    let grants = state
-        .all::<Partition>()
-        .map(|(partition, _)| Grant { partition, owner: owner.clone() })
-        .collect();
-    accept(&mut state, &Command::AssignPartitions { grants });
-    assert_eq!(run(&mut state), ["drains for a deployment"]);
-
-    // The announcement may also come after the drain has ended.
-    set(&mut state, "suspend/lock", STOP);
-    assert_eq!(run(&mut state), ["drains again for a deployment"]);
-
-    let arrived = delete(single("networks/n/status/caller/a/1".to_owned()));
-    accept(&mut state, &write(Vec::new(), vec![arrived]));
-    assert!(run(&mut state).contains(&"is deployed"));
-}
-
-#[test]
 fn a_recorded_caller_is_awaited_and_named_while_its_process_has_no_owner() {
     let mut state = with_network("a>b");
     set(&mut state, "deploy/callers/a/1f/a", "10.0.0.7:4000");
@@ -183,7 +161,7 @@ fn a_recorded_caller_is_awaited_and_named_while_its_process_has_no_owner() {
     assert_eq!(run(&mut state), ["drains for a deployment"]);
     assert!(status(&state, &name("n")).waits_for.ends_with("(caller 1f at 10.0.0.7:4000)"));
 
-    // An owner of release 0.5 never deletes the record.
+    // From here on, the owner awaits the caller before it confirms.
     let owner = register_worker(&mut state, "w");
     let grants = state
         .all::<Partition>()

@@ -71,12 +71,6 @@ impl Presence {
     }
 }
 
-/// Whether the feature level in force allows the records of this module.
-#[must_use]
-pub fn has_presences(state: &State) -> bool {
-    state.level() >= WITH_PRESENCE
-}
-
 /// Returns a member's last report, or `None` if it has not reported.
 #[must_use]
 pub fn presence(state: &State, member: MemberId) -> Option<Presence> {

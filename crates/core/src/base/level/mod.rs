@@ -9,7 +9,7 @@
 //! members report their levels -> all support a higher one -> Command::RaiseLevel -> its features are enabled
 //! ```
 //!
-//! A level's number is the format version that prefixes everything stored ([`crate::codec`]). It is
+//! A level's number is the format version that prefixes everything stored ([`crate::base::codec`]). It is
 //! not a record in the state, because an older member would have to decode newer records before
 //! reaching it. As the version it is read first, and even a release that predates levels rejects it
 //! with a clear error.
@@ -122,14 +122,14 @@ pub(crate) const WITH_RECOVERY: Level = Level(6);
 /// From this level, roles and accounts exist, and changes and sessions record their account.
 pub(crate) const WITH_ACCESS: Level = Level(7);
 /// The feature level from which connection loads are reported.
-pub const WITH_CONNECTION_LOADS: Level = Level(7);
+pub(crate) const WITH_CONNECTION_LOADS: Level = Level(7);
 /// The feature level from which process throughput is reported.
-pub const WITH_THROUGHPUT: Level = Level(7);
+pub(crate) const WITH_THROUGHPUT: Level = Level(7);
 /// The feature level from which the partitioning that a network's author asked for is stored.
-pub const WITH_DESCRIPTIONS: Level = Level(7);
+pub(crate) const WITH_DESCRIPTIONS: Level = Level(7);
 /// The feature level from which a grant is resized to its partition's demand, if the pool has the
 /// capacity.
-pub const WITH_RESIZED_GRANTS: Level = Level(7);
+pub(crate) const WITH_RESIZED_GRANTS: Level = Level(7);
 
 /// From this level, a network and its options are one definition.
 pub(crate) const WITH_DEFINITIONS: Level = Level(8);
@@ -190,10 +190,10 @@ pub(crate) const WITH_GATE: Level = Level(11);
 /// The first release that knows views. They are not stored, so its coordinators serve them at any feature level.
 pub(crate) const WITH_VIEWS: Level = Level(11);
 /// The feature level from which a lease can name its job.
-pub const WITH_JOBS: Level = Level(11);
+pub(crate) const WITH_JOBS: Level = Level(11);
 
 /// From this level, a cluster can take a higher restore epoch than a rival's, and counts its writes of data.
-pub const WITH_SWITCHES: Level = Level(12);
+pub(crate) const WITH_SWITCHES: Level = Level(12);
 /// From this level, the capacity and the units that one grant gives up are available to others in the same command.
 pub(crate) const WITH_PASSED_UNITS: Level = Level(12);
 /// From this level, a pool can be created on the condition that it is absent.
@@ -202,18 +202,12 @@ pub(crate) const WITH_POOL_IF_ABSENT: Level = Level(12);
 pub(crate) const WITH_REMOVED_UNITS: Level = Level(12);
 /// From this level, a report can release a partition, a token can fence a transaction, and a command changes the options of a
 /// shard set.
-#[doc(hidden)]
-pub const WITH_HEARTBEATS: Level = Level(12);
+pub(crate) const WITH_HEARTBEATS: Level = Level(12);
 /// From this level, the state records which workers are owed a share, which failures a network's partitions have in common, and
 /// whose state was lost.
-#[doc(hidden)]
-pub const WITH_BREAKERS: Level = Level(12);
+pub(crate) const WITH_BREAKERS: Level = Level(12);
 /// From this level, a request can name its session by a provisional id.
-#[doc(hidden)]
-pub const WITH_PROVISIONAL_IDS: Level = Level(12);
-/// From this level, every leader accepts a request for a read index that carries the follower's term.
-#[doc(hidden)]
-pub const WITH_READ_TERMS: Level = Level(12);
+pub(crate) const WITH_PROVISIONAL_IDS: Level = Level(12);
 /// From this level, the election of a leader after a failure is recorded.
 pub(crate) const WITH_ELECTIONS: Level = Level(12);
 /// From this level, a drain can wait until other workers have room.
@@ -296,8 +290,8 @@ impl State {
         self.level = self.level.max(to);
     }
 
-    /// Returns whether the cluster's first revision is at most a minute old. A new cluster serves for a moment before its
-    /// level is raised.
+    /// Returns whether the cluster's first revision is at most a minute old. In old logs, a new cluster served for a
+    /// moment before its level was raised.
     fn is_new(&self) -> bool {
         let first = self.history.from(self.history.oldest()).next();
         first.is_some_and(|it| it.revision.0 == 1 && self.time_ms.abs_diff(it.time_ms) <= 60_000)

@@ -45,7 +45,7 @@ extensible! {
 
 /// Returns whether the feature level records handoffs.
 #[must_use]
-pub fn has_gate(state: &State) -> bool {
+pub(crate) fn has_gate(state: &State) -> bool {
     state.level() >= WITH_GATE
 }
 

@@ -18,13 +18,14 @@ pub mod timing;
 
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::handoff::has_gate;
 pub(crate) use self::record::{
     BreakerOf, Cordon, DeletedSet, LostPools, PolicyId, Subject, WorkerName,
 };
 pub use self::{
     breaker::{Breaker, breaker},
     facts::{FAILED_SESSIONS_MAX, Lifetime, Standing},
-    handoff::{Handoff, Purpose, has_gate, is_served, needs_gate},
+    handoff::{Handoff, Purpose, is_served, needs_gate},
     motion::Motion,
     partition::PartitionFacts,
     record::PolicyRecord,

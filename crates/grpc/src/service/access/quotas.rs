@@ -6,7 +6,6 @@ use quorate_control::coordinator::Coordinator;
 use quorate_core::internal::{limit_prefix, report_backup, store_capacity};
 use quorate_platform::log;
 use quorate_proto::v1::{self, quota_service_server::QuotaService};
-use quorate_replica::outcome::Unanswered;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, async_trait};
 
@@ -38,7 +37,6 @@ impl QuotaService for Quotas {
         let command = limit_prefix(&prefix, (bytes_max > 0).then_some(bytes_max));
         let sender = Sender::new(context, &command, caller)?;
         let (header, _) = self.writer.commit(command, &sender).await?;
-        // Below feature level 11, the history does not show the change.
         let (label, reason) = (&*sender.origin.label, &*sender.origin.reason);
         log::info!(prefix, bytes_max, label, reason, "a quota was set");
         let capacity = store_capacity(&self.writer.coordinator().view().state);
@@ -68,10 +66,7 @@ impl QuotaService for Quotas {
 /// no revision.
 pub(crate) async fn record_backup(coordinator: Coordinator, taken_ms: u64) {
     let command = report_backup(taken_ms);
-    match coordinator.propose(command, Instant::now() + RECORD_MAX).await {
-        Ok(_) | Err(Unanswered::LevelTooLow { .. }) => {}
-        Err(error) => {
-            log::warn!(%error, "the backup is complete, but its time was not recorded")
-        }
+    if let Err(error) = coordinator.propose(command, Instant::now() + RECORD_MAX).await {
+        log::warn!(%error, "the backup is complete, but its time was not recorded");
     }
 }

@@ -3,10 +3,9 @@
 use std::{collections::BTreeMap, ops::Bound, sync::Arc, time::Duration};
 
 use futures::stream::BoxStream;
-use quorate_control::coordinator::HasStore as _;
 use quorate_core::{
     AllocationId, Command, KeyRange, Name, Need, PoolChange, Reply, Revision, SessionId,
-    internal::lease::{Acquire, DEFAULT_TENANT, PoolCommand, Use, WITH_JOBS},
+    internal::lease::{Acquire, DEFAULT_TENANT, PoolCommand, Use},
 };
 use quorate_plan::internal::{Wait, describe_waits};
 use quorate_proto::{
@@ -173,7 +172,7 @@ impl Leases {
         Ok(waits)
     }
 
-    /// Returns the command that requests a lease. The job is only a description, so a lower feature level drops it.
+    /// Returns the command that requests a lease.
     pub(crate) fn lease_command(
         &self,
         message: Option<v1::LeaseRequest>,
@@ -188,8 +187,7 @@ impl Leases {
             priority: message.priority,
             session,
         };
-        let has_jobs = || self.context.coordinator.view().state.level() >= WITH_JOBS;
-        Ok(match message.job.filter(|_| has_jobs()) {
+        Ok(match message.job {
             Some(job) => PoolCommand::AcquireFor(lease, Box::new(job.into())),
             None => PoolCommand::Acquire(lease),
         })

@@ -2,12 +2,10 @@
 
 use std::{sync::Arc, time::Duration};
 
-use quorate_control::coordinator::{Coordinator, HasStore};
+use quorate_control::coordinator::Coordinator;
 use quorate_core::{
     Call, Command, Key, KeyRange, Level, Need, Operation, Origin, Outcome, Rejection, Reply,
-    Request, Right, State, Transaction, TransactionReply,
-    base::level::too_low,
-    digest,
+    Request, Right, State, Transaction, TransactionReply, digest,
     internal::{
         disk_refusal,
         etcd::{EtcdCommand, Op},
@@ -149,33 +147,30 @@ impl Writer {
         }
     }
 
-    /// Waits briefly for the cluster to reach feature level `needed`. A new cluster reaches its
-    /// members' level shortly after it forms.
-    async fn wait_for_level(&self, needed: Level, deadline: Instant) {
+    /// Waits until this coordinator serves, and then briefly for feature level `needed`, whose raise it may not have
+    /// applied yet.
+    async fn wait_for_level(&self, needed: Level, deadline: Instant) -> Result<(), Unanswered> {
+        self.coordinator.store().wait_until_serving(deadline).await?;
         let is_reached = || self.coordinator.view().state.level() >= needed;
-        if needed == Level::OLDEST || is_reached() || self.coordinator.level_known() < needed {
-            return;
+        if needed <= Level::SERVED_MIN || is_reached() || self.coordinator.level_known() < needed {
+            return Ok(());
         }
 
-        // The rejection must arrive before the deadline, so that the client can fall back.
+        // The rejection must arrive before the deadline, so that the client learns the reason.
         let now = Instant::now();
         let until = now + LEVEL_WAIT_MAX.min(deadline.saturating_duration_since(now) / 2);
         let mut applied = self.coordinator.applied();
         while !is_reached() && matches!(timeout_at(until, applied.changed()).await, Ok(Ok(()))) {}
+        Ok(())
     }
 
-    /// Fails unless the cluster has feature level `needed`, for a call whose later commands will need it.
-    pub(crate) async fn require_level(&self, needed: Level, sender: &Sender) -> Result<(), Status> {
-        self.wait_for_level(needed, sender.caller.deadline).await;
-        if self.coordinator.view().state.level() >= needed {
-            return Ok(());
+    /// Counts a write that got no outcome, and returns its status.
+    fn fail(&self, unanswered: &Unanswered, sender: &Sender) -> Status {
+        if matches!(unanswered, Unanswered::Overloaded { .. }) {
+            self.shedding.count(Resource::WriteQueue, &sender.caller.identity);
         }
-
-        // The local state may be stale, so recheck against the latest.
-        match self.newest(sender).await?.state.level() {
-            level if level < needed => Err(ErrorDetails::from(too_low(needed, level)).into()),
-            _ => Ok(()),
-        }
+        self.metrics.failed.with_label_values(&[status::reason(unanswered)]).inc();
+        status::write(unanswered)
     }
 
     /// Authorizes a command and returns its origin. Apply checks again, so no command is applied
@@ -215,7 +210,8 @@ impl Writer {
         sender: &Sender,
     ) -> Result<Committed, Status> {
         let _pending = Pending::new(&self.metrics);
-        self.wait_for_level(command.since(), sender.caller.deadline).await;
+        let waited = self.wait_for_level(command.since(), sender.caller.deadline).await;
+        waited.map_err(|unanswered| self.fail(&unanswered, sender))?;
         let origin = self.admit(&command, sender).await?;
 
         let opening = self.opening(sender).filter(|it| *it != command);
@@ -234,13 +230,7 @@ impl Writer {
             store.propose_after(opening.as_deref(), identity.flow(), request, *deadline).await;
         trace.enter(Stage::Work);
 
-        let (opened, committed) = committed.map_err(|unanswered| {
-            if matches!(unanswered, Unanswered::Overloaded { .. }) {
-                self.shedding.count(Resource::WriteQueue, identity);
-            }
-            self.metrics.failed.with_label_values(&[status::reason(&unanswered)]).inc();
-            status::write(&unanswered)
-        })?;
+        let (opened, committed) = committed.map_err(|unanswered| self.fail(&unanswered, sender))?;
         if let Some((opening, opened)) = sender.caller.opening.as_ref().zip(opened)
             && let Ok(Reply::OpenSession { id, .. }) = opened.outcome.result
         {
@@ -314,7 +304,6 @@ impl Sender {
     /// Returns the origin, attributed to the caller's account if that is known.
     fn attributed(&self, state: &State) -> Result<Origin, Status> {
         let who = self.caller.identity.attribution(state)?;
-        let who = who.filter(|_| state.has_access());
         Ok(who.map_or_else(|| self.origin.clone(), |who| self.origin.by(&who)))
     }
 }

@@ -9,7 +9,6 @@ pub mod startup;
 use std::{sync::Arc, time::Duration};
 
 use futures::{StreamExt as _, stream, stream::BoxStream};
-use quorate_control::coordinator::HasStore;
 use quorate_core::{
     Area, Command, KeyRange, Kind, LogIndex, MemberId, Need, Origin, Right, internal::MemberAction,
 };
@@ -250,7 +249,7 @@ impl Cluster {
         let origin = origin(context)?;
         not_attributed(&origin)?;
         let (view, _) = self.reader.view(None, caller, &[administers()]).await?;
-        let who = caller.identity.attribution(&view.state)?.filter(|_| view.state.has_access());
+        let who = caller.identity.attribution(&view.state)?;
         Ok((view, who.map_or(origin.clone(), |who| origin.by(&who))))
     }
 
@@ -258,10 +257,6 @@ impl Cluster {
     async fn record(&self, action: MemberAction, origin: Origin, caller: &Caller) {
         let coordinator = self.reader.coordinator();
         let command = Command::RecordAction(action);
-        if coordinator.view().state.admits(&command).is_err() {
-            return;
-        }
-
         let request = quorate_core::Request { origin: origin.clone(), ..command.into() };
         let result =
             coordinator.propose(request, caller.deadline).await.map(|it| it.outcome.result);

@@ -5,7 +5,7 @@ use quorate_core::{
     internal::{
         link::LinkCommand,
         policy::{Continuity, PolicyCommand, Share, continuity, share_of},
-        status::{Abilities, Report, WITH_BREAKERS},
+        status::{Abilities, Report},
     },
 };
 use quorate_proto::{
@@ -37,8 +37,7 @@ impl HolderService for Holders {
     async fn declare(&self, request: Request<v1::DeclareRequest>) -> Applied {
         let (request, caller) = self.writer.open(request);
         let mut abilities = Abilities::new(!request.serves_at_once, request.keeps_standbys);
-        abilities.keeps_state =
-            request.keeps_state && self.reader.coordinator().view().state.level() >= WITH_BREAKERS;
+        abilities.keeps_state = request.keeps_state;
         let command =
             PolicyCommand::Declare(required_session(request.session, "session")?, abilities);
         self.commit(Command::Policy(command), request.context, caller).await

@@ -22,11 +22,10 @@ use std::{
 
 use futures::future::{Either, select};
 use parking_lot::Mutex;
-use quorate_control::coordinator::{Coordinator, HasStore};
+use quorate_control::coordinator::Coordinator;
 use quorate_core::{
     Command, Key, Kind, Load, LoadId, Origin, PartitionId, PartitionState, Record,
     RecordValue as _, Request, Revision, SessionId, State, Throughput,
-    base::level::WITH_CONNECTION_LOADS,
 };
 use quorate_platform::{log, task::inherit};
 use quorate_replica::{outcome::Unanswered, periodic::Periodic};
@@ -204,8 +203,7 @@ pub(crate) fn holds(state: &State, session: SessionId, of: &LoadId) -> bool {
             .is_some_and(|grant| grant.session == session),
         // The sending side has the window, so it reports the load.
         LoadId::Connection(id) => {
-            state.level() >= WITH_CONNECTION_LOADS
-                && state.connection_status(id).is_some_and(|status| status.from.session == session)
+            state.connection_status(id).is_some_and(|status| status.from.session == session)
         }
     }
 }

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use quorate_core::{
     Command, Key, Load, LoadId, Reason, Record, RegisterWorker, Rejection, Reply, SessionId, State,
-    base::level::WITH_THROUGHPUT,
 };
 use quorate_proto::{
     ConvertError, ErrorDetails,
@@ -65,12 +64,8 @@ impl WorkerService for Workers {
     ) -> Result<Response<v1::ReportLoadsResponse>, Status> {
         let (request, caller) = self.writer.open(request);
         let session = required_session(request.session, "session")?;
-        let (loads, mut seen) = (read_loads(&request.loads)?, reports(request.throughput)?);
+        let (loads, seen) = (read_loads(&request.loads)?, reports(request.throughput)?);
         let mut view = self.writer.coordinator().view();
-        if view.state.level() < WITH_THROUGHPUT {
-            // Some member may not support throughput reports yet.
-            seen.clear();
-        }
         let count = loads.len() as u64;
         let asked = [
             Command::ReportLoads { loads: loads.clone() },

@@ -14,11 +14,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
-    Name, PartitionId, PartitionState, Replicas, State, WorkerState,
+    Name, PartitionId, PartitionState, State, WorkerState,
     internal::{
         policy::{
-            Handoff, Motion, Purpose, active, breaker, has_gate, is_served, needs_gate,
-            of_partition, suspects,
+            Handoff, Motion, Purpose, active, breaker, is_served, needs_gate, of_partition,
+            suspects,
         },
         replicas::{self, standbys_of},
         timing::RETRY_MS,
@@ -231,15 +231,6 @@ impl<'a> Gate<'a> {
             let ready = splits::ready(state, set, self.now_ms);
             self.resizing.extend(ready.first().and_then(|id| self.fleet(id)));
             self.splits.extend(ready);
-
-            // Until the cluster is upgraded, no handoff is recorded, so any unserved shard may be one.
-            for (id, record) in state.all_in::<Replicas>(set).take_while(|_| !has_gate(state)) {
-                if record.parent.is_none() && !is_served(state, &id) {
-                    let mut handoff = Handoff::default();
-                    handoff.began_ms = self.now_ms;
-                    self.count(&id, &handoff);
-                }
-            }
         }
     }
 

@@ -11,7 +11,7 @@ use quorate_core::{
     Versioned, Worker,
     access::{PERMISSION_VALUE, permission_label},
     internal::{
-        PROTOCOL_LABEL, Shard,
+        Shard,
         policy::{NETWORK_VALUE, names_networks, network_label, serves},
     },
     registry::{
@@ -37,8 +37,6 @@ impl ClusterView {
         workers: Vec<WorkerSpec>,
     ) -> Result<Self, ClusterError> {
         let mut partitions = partitions_in(state, CountedAt::Target, &Implied::of(state), network);
-        // Hypothetical workers are of this release.
-        partitions.iter_mut().for_each(|it| drop(it.requires.remove(PROTOCOL_LABEL.0)));
         if !workers.iter().any(|it| names_networks(&it.labels)) {
             partitions.iter_mut().for_each(|it| drop(it.requires.remove(&network_label(network))));
         }
@@ -160,8 +158,7 @@ pub(crate) fn network_versions(state: &State, counted: CountedAt) -> BTreeMap<Na
     networks.map(|(name, _, modified)| (name, modified)).collect()
 }
 
-/// Returns the components that a partition requires, as labels. Shards and their senders also need
-/// a worker that supports shards.
+/// Returns the components that a partition requires, as labels.
 fn required_components(
     state: &State,
     id: &PartitionId,
@@ -169,15 +166,8 @@ fn required_components(
 ) -> Vec<(String, String)> {
     let network = state.get(&Key::network(&id.network)).and_then(|it| Network::of(&it.value));
     let Some(Network { spec, .. }) = network else { return Vec::new() };
-    let involves_shards = partition.processes.iter().any(|process| {
-        let edges =
-            &spec.connections[spec.connections.partition_point(|it| it.from < process.id)..];
-        let receivers = edges.iter().take_while(|it| it.from == process.id).map(|it| &it.to);
-        receivers.chain([&process.id]).any(|id| Shard::of(id).count > 1)
-    });
-    let protocol = involves_shards.then(|| (PROTOCOL_LABEL.0.into(), PROTOCOL_LABEL.1.into()));
     let label = |component| (component_label(component), COMPONENT_VALUE.to_owned());
-    components(spec, &partition.processes).map(label).chain(protocol).collect()
+    components(spec, &partition.processes).map(label).collect()
 }
 
 /// Returns the soft anti-affinity groups of a partition's shards.

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, ops::Bound};
 
-use quorate_core::{WorkerState, internal::PROTOCOL_LABEL, registry::component::COMPONENT_LABEL};
+use quorate_core::{WorkerState, registry::component::COMPONENT_LABEL};
 
 use super::{Labels, WorkerSpec};
 
@@ -15,7 +15,7 @@ const AFTER_COMPONENTS: &str = "component;";
 
 /// Returns whether [`ANY_COMPONENT`] stands for this label.
 pub(crate) fn is_of_component(name: &str) -> bool {
-    name.starts_with(COMPONENT_LABEL) || name == PROTOCOL_LABEL.0
+    name.starts_with(COMPONENT_LABEL)
 }
 
 /// Returns the first label of `requires` that a worker with `labels` lacks.

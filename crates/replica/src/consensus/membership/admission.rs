@@ -69,7 +69,7 @@ impl Members {
                 return Ok(refuse(JoinRefusalReason::NotAdded, message));
             };
             if let Some(message) = too_old(request, now.view.state.level()) {
-                // This reason also makes a member of the first release exit and print the message.
+                // This reason makes the coordinator exit and print the message.
                 return Ok(refuse(JoinRefusalReason::OtherCluster, message));
             }
             let is_member = match member.standing {
@@ -101,7 +101,7 @@ fn too_old(request: &v1::JoinRequest, in_force: Level) -> Option<String> {
     (known < in_force).then(|| {
         format!(
             "the cluster is at feature level {in_force}, but member {} supports only {known}: \
-             start it with the release that the other members run",
+             upgrade it to the release that the other members run",
             request.member_id
         )
     })

@@ -44,13 +44,14 @@ use tokio::{
 pub(crate) use addresses::{AddressKeeper, AddressParts, Announced};
 pub(crate) use autopilot::{Autopilot, policy, spares};
 pub(crate) use leadership::transfer_leadership;
-pub(crate) use level::{LevelKeeper, is_before_first_raise};
+pub(crate) use level::LevelKeeper;
 
 use super::{
-    Raft, contact::Contact, leader_of, peer_errors, proposer::Proposer, reads::Reads,
-    responses::in_contact,
+    Raft, contact::Contact, leader_of, level_gate::LevelGate, peer_errors, proposer::Proposer,
+    reads::Reads, responses::in_contact,
 };
 use crate::{
+    bootstrap::OldPeers,
     members::{MemberChange, MemberInfo, Standing},
     opaque::Opaque,
     outcome::{Fate, Unanswered},
@@ -77,6 +78,8 @@ pub(crate) struct MembersParts {
     pub(crate) published: Arc<Published>,
     /// The highest feature level that this coordinator supports.
     pub(crate) level_known: Level,
+    pub(crate) gate: Arc<LevelGate>,
+    pub(crate) old_peers: Arc<OldPeers>,
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) tasks: Tasks,
     /// A member that has not responded for longer than this counts as unreachable.

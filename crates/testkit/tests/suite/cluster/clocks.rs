@@ -14,11 +14,11 @@ const ORIGIN_MS: u64 = 1_700_000_000_000;
 /// More than the time by which clocks in these tests are right.
 const MINUTE_MS: u64 = 60_000;
 
-async fn started(level: Level, seed: u64) -> (SimCluster, Instant) {
+async fn started(seed: u64) -> (SimCluster, Instant) {
     log();
     let began = Instant::now();
     let options = SimOptions { seed, ..SimOptions::default() };
-    (SimCluster::start_at(level, options).await.unwrap(), began)
+    (SimCluster::start(options).await.unwrap(), began)
 }
 
 /// Writes something. Gives the clock of the state afterwards.
@@ -48,7 +48,7 @@ async fn raised(coordinator: &Coordinator) {
 /// 27: a leader does not follow its wall clock, wherever it jumps, and nothing of the history is lost.
 #[tokio::test(start_paused = true)]
 async fn a_wall_clock_that_jumps_moves_no_leader() {
-    let (cluster, began) = started(Level::NEWEST, 1).await;
+    let (cluster, began) = started(1).await;
     let leader = cluster.leader(10 * SECOND).await.unwrap();
     let coordinator = cluster.coordinator(leader).unwrap();
     clock_after_write(coordinator).await;
@@ -69,7 +69,7 @@ async fn a_wall_clock_that_jumps_moves_no_leader() {
 #[tokio::test(start_paused = true)]
 async fn a_new_leader_begins_with_the_time_of_the_majority() {
     for (seed, skew_ms) in [(2, TEN_YEARS_MS), (3, HOUR_MS), (4, -TEN_YEARS_MS)] {
-        let (mut cluster, began) = started(Level::NEWEST, seed).await;
+        let (mut cluster, began) = started(seed).await;
         let old = cluster.leader(10 * SECOND).await.unwrap();
         clock_after_write(cluster.coordinator(old).unwrap()).await;
         let others: Vec<MemberId> = cluster.members().filter(|id| *id != old).collect();
@@ -89,7 +89,7 @@ async fn a_new_leader_begins_with_the_time_of_the_majority() {
 /// 27: a cluster that was off for a week goes on at once.
 #[tokio::test(start_paused = true)]
 async fn a_cluster_that_was_off_follows_its_clocks() {
-    let (mut cluster, _) = started(Level::NEWEST, 5).await;
+    let (mut cluster, _) = started(5).await;
     let leader = cluster.leader(10 * SECOND).await.unwrap();
     let before_ms = clock_after_write(cluster.coordinator(leader).unwrap()).await;
     let members: Vec<MemberId> = cluster.members().collect();
@@ -110,7 +110,7 @@ async fn a_cluster_that_was_off_follows_its_clocks() {
 /// 27: a state whose clock is ahead, after a restart too, gets the right one within a minute.
 #[tokio::test(start_paused = true)]
 async fn a_clock_that_is_ahead_is_set_back() {
-    let (mut cluster, began) = started(Level::NEWEST, 6).await;
+    let (mut cluster, began) = started(6).await;
     let leader = cluster.leader(10 * SECOND).await.unwrap();
     raised(cluster.coordinator(leader).unwrap()).await;
     // All were wrong when they elected a leader: nobody could tell.
@@ -129,22 +129,5 @@ async fn a_clock_that_is_ahead_is_set_back() {
     let clock_ms = clock_after_write(cluster.coordinator(leader).unwrap()).await;
     assert!(error_ms(clock_ms, began) < MINUTE_MS);
     cluster.converge(10 * SECOND).await.unwrap();
-    cluster.shutdown().await;
-}
-
-/// While a member of the first release may take part, nobody proposes what it does not know.
-#[tokio::test(start_paused = true)]
-async fn the_released_level_keeps_a_clock_that_is_ahead() {
-    let (cluster, began) = started(Level::OLDEST, 7).await;
-    let leader = cluster.leader(10 * SECOND).await.unwrap();
-    let coordinator = cluster.coordinator(leader).unwrap();
-    set_all(&cluster, HOUR_MS);
-    sleep(60 * SECOND).await;
-    assert!(error_ms(clock_after_write(coordinator).await, began) > MINUTE_MS, "all say so");
-    set_all(&cluster, 0);
-    sleep(60 * SECOND).await;
-    let ahead_ms = clock_after_write(coordinator).await;
-    assert!(error_ms(ahead_ms, began) > MINUTE_MS);
-    assert_eq!(coordinator.view().state.level(), Level::OLDEST);
     cluster.shutdown().await;
 }

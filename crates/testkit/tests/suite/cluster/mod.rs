@@ -8,6 +8,7 @@ mod expiry;
 mod faults;
 mod founding;
 mod health;
+mod levels;
 mod overload;
 mod sessions;
 mod succession;

@@ -4,7 +4,7 @@ use quorate_core::{
     Command, Level, PartitionId, PartitionState, ProcessThroughput, RegisterWorker, Rejection,
     Stamp, Throughput, apply,
     fixtures::{accept, chain, empty_state, name, open_session},
-    internal::{PROTOCOL_LABEL, logical_spec, parse_options},
+    internal::{logical_spec, parse_options},
     registry::plan::Basis,
 };
 use quorate_plan::{
@@ -37,19 +37,18 @@ impl Cluster {
     fn with_workers(count: u32) -> Self {
         let mut cluster = Self { state: empty_state(), scaler: Scaler::default(), now_ms: 0 };
         accept(&mut cluster.state, &Command::RaiseLevel { to: Level::NEWEST });
-        (0..count).for_each(|number| cluster.register(&format!("w{number}"), true));
+        (0..count).for_each(|number| cluster.register(&format!("w{number}")));
         cluster
     }
 
-    fn register(&mut self, worker: &str, is_current: bool) {
+    fn register(&mut self, worker: &str) {
         let component = (component_label(&spec().processes[0].component), "known".to_owned());
-        let protocol = is_current.then(|| (PROTOCOL_LABEL.0.into(), PROTOCOL_LABEL.1.into()));
         let register = RegisterWorker {
             name: name(worker),
             session: open_session(&mut self.state, worker),
             address: format!("{worker}:1"),
             capacity: Default::default(),
-            labels: protocol.into_iter().chain([component]).collect(),
+            labels: [component].into(),
         };
         self.run(&Command::RegisterWorker(register));
     }
@@ -149,7 +148,7 @@ fn shards_spread_over_workers_that_join_one_by_one() {
     cluster.define("4");
     for count in 2..=4 {
         let worker = format!("w{count}");
-        cluster.register(&worker, true);
+        cluster.register(&worker);
         let mut joiners = Joiners::default();
         joiners.due.insert(name(&worker));
         let mut rounds = 0..5;
@@ -185,16 +184,4 @@ fn a_reshard_ends_the_epochs_of_all_former_shards_and_lists_them_until_they_stop
         }
         cluster.run(&command);
     }
-}
-
-#[test]
-fn workers_of_release_0_1_get_neither_shards_nor_their_senders() {
-    let mut cluster = Cluster::with_workers(0);
-    cluster.define("2");
-    cluster.register("old", false);
-    let owned = cluster.state.all::<Partition>().filter(|(_, it)| it.owner.is_some());
-    let running: Vec<_> = owned.flat_map(|(_, it)| &it.processes).map(|it| &it.id).collect();
-    assert_eq!(running, [&name("p2")]);
-    assert!(cluster.plan("3").unwrap_err().message.contains("worker old is older"));
-    cluster.define("1");
 }

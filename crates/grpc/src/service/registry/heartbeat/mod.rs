@@ -22,14 +22,14 @@ mod shards;
 
 use std::time::Duration;
 
-use quorate_control::coordinator::{Coordinator, HasStore as _};
+use quorate_control::coordinator::Coordinator;
 use quorate_core::{
     Command, Reason, Rejection, Reply, SessionId, State, Worker,
     internal::{
         LABEL_BYTES_MAX,
         policy::{PolicyCommand, has_announced_stop},
         shard_set::ShardSet,
-        status::{Abilities, REPORTS_MAX, WITH_HEARTBEATS},
+        status::{Abilities, REPORTS_MAX},
         watch::Topic,
     },
 };
@@ -45,7 +45,7 @@ use crate::{
         call::write::{Sender, wrong_reply},
         sessions::Sessions,
     },
-    watch::{Ticks, Watches, WatchesExt as _},
+    watch::{Ticks, Watches},
 };
 
 /// An idle worker gets this many responses in one TTL. That leaves it the time to try two more coordinators.
@@ -116,7 +116,6 @@ impl Heartbeats {
         sender: &Sender,
     ) -> Result<v1::HeartbeatResponse, Status> {
         let writer = &self.sessions.writer;
-        writer.require_level(WITH_HEARTBEATS, sender).await?;
         let (view, _) = writer.basis(sender, &request.needs()).await?;
         find_set(&view.state, request).map_err(ErrorDetails::from)?;
         drop(view);

@@ -64,7 +64,7 @@ impl Search {
         notice.log_id = logged.log_id().map(wire::to_log_id);
         notice.membership = Some(wire::to_membership(logged.membership()));
         let peer = self.transport.peer(id, &address, Lane::Control);
-        // Sent again while the member is silent. Older releases do not serve this call.
+        // Sent again while the member is silent.
         drop(tokio::time::timeout(self.call_timeout, peer.notify(notice)).await);
     }
 

@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use quorate_core::{
     Key, MemberId, Record, State,
-    internal::{Presence, has_presences, presence},
+    internal::{Presence, presence},
 };
 use quorate_storage::StoredMembership;
 
@@ -81,7 +81,7 @@ pub(crate) fn observe(
             is_voter: membership.voter_ids().any(|voter| voter == id.get()),
             is_managed: !was_added_by_operator(state, id),
             is_retired: retired(state, id),
-            is_unannounced: has_presences(state) && presence(state, id).is_none(),
+            is_unannounced: presence(state, id).is_none(),
             presence: presence(state, id),
             liveness: liveness(id),
             occupant: None,

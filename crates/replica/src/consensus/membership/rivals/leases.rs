@@ -11,10 +11,9 @@
 
 use std::time::Duration;
 
-use openraft::async_runtime::watch::WatchReceiver;
 use quorate_core::{
     Command, Origin, Request, RestoreEpoch, Revision,
-    internal::restore::{Lease, WITH_SWITCHES, awaited_ttl_ms},
+    internal::restore::{Lease, awaited_ttl_ms},
 };
 use quorate_platform::log;
 use quorate_proto::v1::ClusterLeases;
@@ -60,17 +59,12 @@ impl Rivals {
 
     /// Whether this cluster has yet to take a higher restore epoch than a rival's.
     pub(crate) fn needs_switch(&self, view: &View) -> bool {
-        self.pending_switch(&self.known.lock(), view).is_some()
+        Self::pending_switch(&self.known.lock(), view).is_some()
     }
 
-    pub(super) fn pending_switch(&self, known: &Knowledge, view: &View) -> Option<ClusterLeases> {
+    pub(super) fn pending_switch(known: &Knowledge, view: &View) -> Option<ClusterLeases> {
         let leases = known.rivalry.rival_leases?;
-        if leases.restore_epoch < view.state.identity().restore_epoch.get() {
-            return None;
-        }
-        // A cluster that cannot switch must not wait for it. After a restart, the view may show too low a level.
-        let is_behind = view.term.get() < self.members.raft.metrics().borrow_watched().current_term;
-        (view.state.level() >= WITH_SWITCHES || is_behind).then_some(leases)
+        (leases.restore_epoch >= view.state.identity().restore_epoch.get()).then_some(leases)
     }
 
     /// Notes how long a rival's holders may still act. Every report counts, since the rival may yield before the next round.
@@ -129,9 +123,8 @@ impl Rivals {
     /// Commits the switch, if one is needed and this member leads. A failure is retried after the next round.
     pub(super) async fn switch(&self) {
         let view = self.members.published.load();
-        let Some(leases) = self.pending_switch(&self.known.lock(), &view) else { return };
-        let leads = self.members.contact.leader() == Some(self.members.me);
-        if !leads || view.state.level() < WITH_SWITCHES {
+        let Some(leases) = Self::pending_switch(&self.known.lock(), &view) else { return };
+        if self.members.contact.leader() != Some(self.members.me) {
             return;
         }
 

@@ -14,7 +14,6 @@
 //! answered, under the lock that a new cluster starts under: either the new cluster asks that member again, or that
 //! member learns of the start.
 
-mod compat;
 mod leases;
 mod report;
 mod round;
@@ -257,13 +256,7 @@ impl Rivals {
             Some(peer) if peer.cluster() == self.members.cluster && !peer.is_full() => {
                 self.report()
             }
-            _ => {
-                let mut report = self.full_report().await.map_err(failed)?;
-                if let Some(rival) = sender.filter(Report::is_of_older_release) {
-                    compat::adapt(&mut report, &rival.wire);
-                }
-                report
-            }
+            _ => self.full_report().await.map_err(failed)?,
         };
 
         if self.known.lock().is_exiting {

@@ -1,4 +1,4 @@
-//! Asks a coordinator of any cluster and any release for its report.
+//! Asks a coordinator of any cluster for its report.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -23,21 +23,13 @@ pub(crate) struct Report {
     pub(crate) address: String,
     /// The instant that its ages refer to.
     pub(super) at: Instant,
-    /// The member runs a release before 0.4.0, which reports no log or lineage.
-    pub(crate) is_legacy: bool,
     /// It was stored when a member yielded, so its sender may not run.
     pub(super) is_remembered: bool,
 }
 
 impl Report {
     pub(super) fn new(wire: v1::ClusterReport) -> Self {
-        Self {
-            address: wire.peer_address.clone(),
-            wire,
-            at: Instant::now(),
-            is_legacy: false,
-            is_remembered: false,
-        }
+        Self { address: wire.peer_address.clone(), wire, at: Instant::now(), is_remembered: false }
     }
 
     /// The report of a member with this log, and nothing else.
@@ -68,17 +60,12 @@ impl Report {
         }
     }
 
-    /// Whether the member runs a release before 0.5.0.
-    pub(crate) fn is_of_older_release(&self) -> bool {
-        self.wire.rivalry.is_none()
-    }
-
     /// Whether it has the parts that take time.
     pub(super) fn is_full(&self) -> bool {
         self.wire.last_write.is_some()
     }
 
-    /// The member's last write. An older release reports only a revision, and counts locks too.
+    /// The member's last write. A stored report may have only a revision, which counts locks too.
     pub(super) fn last_write(&self) -> v1::WritePosition {
         self.wire.last_write.unwrap_or_else(|| {
             let write = writes::at_revision(self.identity(), self.wire.last_write_revision);
@@ -86,7 +73,7 @@ impl Report {
         })
     }
 
-    /// What its cluster may have granted. A report that is old, or of an older release, excludes nothing.
+    /// What its cluster may have granted. A report that is old or not full excludes nothing.
     pub(super) fn leases(&self) -> v1::ClusterLeases {
         let mut leases = self.wire.leases.unwrap_or_default();
         leases.restore_epoch = leases.restore_epoch.max(self.wire.restore_epoch);
@@ -126,7 +113,6 @@ impl Report {
         wire.peer_address.clone_from(&self.address);
         wire.age_ms = wire.age_ms.map(|_| 0);
         wire.rivalry = wire.rivalry.map(|_| v1::Rivalry::default());
-        wire.served.clear();
         wire.has_quorum = false;
         wire.has_running_quorum = false;
         wire.last_log = None;
@@ -150,15 +136,13 @@ impl Report {
         self.wire.membership.iter().flat_map(|it| &it.members).map(|it| &it.peer_address)
     }
 
-    /// Asks the coordinator at `address`, on behalf of `cluster`. `None`:
-    /// no member of a cluster runs there.
+    /// Asks the coordinator at `address`. `None`: no member of a cluster runs there.
     ///
     /// # Errors
     /// Returns the cause if it is unknown whether one does.
     pub(crate) async fn ask(
         peer: &dyn Peer,
         address: &str,
-        cluster: ClusterId,
         request: v1::CompareRequest,
         timeout: Duration,
     ) -> Result<Option<Self>, String> {
@@ -167,11 +151,8 @@ impl Report {
             peer.connect().await?;
             match peer.compare(request).await {
                 Ok(response) => Ok(response.receiver.map(Self::new)),
-                Err(error) => match error.kind {
-                    PeerErrorKind::Invalid => Ok(identify(peer, cluster).await),
-                    PeerErrorKind::NotReady => Ok(None),
-                    _ => Err(error),
-                },
+                Err(error) if error.kind == PeerErrorKind::NotReady => Ok(None),
+                Err(error) => Err(error),
             }
         };
         match tokio::time::timeout(timeout, asking).await {
@@ -200,28 +181,4 @@ pub(crate) fn latest_choice(reports: &[Report]) -> Option<&v1::ClusterChoice> {
 /// Orders choices. Two that were made on both sides of a partition can have the same number.
 pub(super) fn rank_of(choice: &v1::ClusterChoice) -> (u64, u64, &[u64]) {
     (choice.sequence, choice.chosen_cluster_id, &choice.rejected_cluster_ids)
-}
-
-/// Builds the report of an older release from its identity.
-async fn identify(peer: &dyn Peer, cluster: ClusterId) -> Option<Report> {
-    let ask = |cluster_id| {
-        peer.identify(v1::IdentifyRequest { cluster_id, with_vitals: true, ..Default::default() })
-    };
-    let mut found = ask(cluster.get()).await.ok().filter(|it| it.cluster_id != 0)?;
-    let mut wire = v1::ClusterReport::default();
-    if found.cluster_id != cluster.get() {
-        if found.removed_sender {
-            wire.lineage.get_or_insert_default().former_cluster_ids = vec![cluster.get()];
-            wire.age_ms = Some(0);
-            // It reports no restore epoch, but is later than the cluster that it replaces.
-            wire.restore_epoch = u64::MAX;
-        }
-        // Only its own cluster gets the vitals.
-        found = ask(found.cluster_id).await.ok()?;
-    }
-    (wire.cluster_id, wire.member_id) = (found.cluster_id, found.member_id);
-    wire.has_quorum = found.vitals.is_some_and(|it| it.role() == v1::MemberRole::Leader);
-    wire.last_write_revision = found.marks.last().map_or(0, |mark| mark.revision);
-    wire.cluster_name = found.cluster_name;
-    Some(Report { is_legacy: true, ..Report::new(wire) })
 }

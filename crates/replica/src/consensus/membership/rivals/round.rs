@@ -68,8 +68,8 @@ pub(super) fn judge(cluster: ClusterId, reports: Vec<Report>) -> (Side, Vec<Riva
 impl Rival {
     /// Returns the leases that the cluster of `member` must outrank before it grants anything, if there are any.
     pub(super) fn leases_to_outrank(&self, member: &Report, own: &Side) -> Option<ClusterLeases> {
-        // A member that yields decides this when it resumes. A release before 0.4.0 reports no restore epoch.
-        if self.verdict == Verdict::Yield || self.side.is_legacy {
+        // A member that yields decides this when it resumes.
+        if self.verdict == Verdict::Yield {
             return None;
         }
 

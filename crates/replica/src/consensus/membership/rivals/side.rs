@@ -29,10 +29,6 @@ pub(crate) struct Side {
     pub(super) has_quorum: bool,
     /// A majority of its voters responds, with or without a leader.
     pub(crate) has_running_quorum: bool,
-    /// A member runs a release before 0.5.0, and cannot wait.
-    pub(super) has_older_release: bool,
-    /// A member runs a release before 0.4.0.
-    pub(super) is_legacy: bool,
     /// Where its members run.
     pub(super) addresses: BTreeSet<String>,
     /// Where else its members could run.
@@ -53,8 +49,6 @@ impl Side {
             side.is_active |= !report.is_remembered && !report.has_yielded();
             side.has_quorum |= wire.has_quorum;
             side.has_running_quorum |= wire.has_quorum || wire.has_running_quorum;
-            side.has_older_release |= report.is_of_older_release();
-            side.is_legacy |= report.is_legacy;
             side.addresses.extend(report.addresses().cloned());
             side.addresses.extend([report.address.clone(), wire.peer_address.clone()]);
             side.configured.extend(wire.configured_addresses.iter().cloned());

@@ -9,7 +9,7 @@ use quorate_proto::v1;
 use tokio::time::{Instant, sleep};
 
 use super::{
-    ASK_INTERVAL, Knowledge, Report, Rivals, Side, compat, latest_choice,
+    ASK_INTERVAL, Knowledge, Report, Rivals, Side, latest_choice,
     round::{self, Rival},
     side::is_quorum,
     verdict::Verdict,
@@ -24,7 +24,7 @@ const OUTSIDE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Whom a round asks.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Reach {
+enum Reach {
     Nobody,
     /// The members that are not in contact with this one. A follower is in contact with none.
     Missed,
@@ -76,7 +76,7 @@ impl Rivals {
         let has_rivals = !known.recent_requests().is_empty()
             || !known.rival_addresses.is_empty()
             || known.suspension.is_some()
-            || self.pending_switch(&known, &self.members.published.load()).is_some();
+            || Self::pending_switch(&known, &self.members.published.load()).is_some();
         let is_restored = known.restore_epoch > 0;
         match leader {
             _ if has_rivals => Reach::Rivals,
@@ -96,9 +96,6 @@ impl Rivals {
         let timeout = self.members.contact_max * if is_newcomer { 3 } else { 1 };
 
         let mut reports = self.survey(reach, &own, timeout).await;
-        for peer in reports.iter_mut().filter(|it| it.cluster() == self.members.cluster) {
-            peer.wire.has_quorum |= compat::has_leader(&peer.wire);
-        }
         // This member may have accepted a write meanwhile.
         reports.push(if reach == Reach::Rivals { self.full_report().await? } else { own });
 
@@ -112,19 +109,14 @@ impl Rivals {
     }
 
     /// Returns the reports of those that respond within `timeout`.
-    pub(super) async fn survey(
-        &self,
-        reach: Reach,
-        own: &Report,
-        timeout: Duration,
-    ) -> Vec<Report> {
+    async fn survey(&self, reach: Reach, own: &Report, timeout: Duration) -> Vec<Report> {
         let targets = self.targets(reach);
         let asked = targets.iter().map(|(address, id)| async move {
             let transport = if id.is_some() { &self.members.transport } else { &self.parts.direct };
             let peer = transport.peer(id.unwrap_or(MemberId(0)), address, Lane::Control);
             let mut request = v1::CompareRequest::default();
             request.sender = Some(own.wire.clone());
-            Report::ask(peer.as_ref(), address, own.cluster(), request, timeout).await
+            Report::ask(peer.as_ref(), address, request, timeout).await
         });
         join_all(asked).await.into_iter().flatten().flatten().collect()
     }

@@ -43,10 +43,9 @@ fn of_old(old: &Side, new: &Side) -> Verdict {
         return Verdict::Exit;
     }
     // The new cluster may be about to accept its first write, which would reverse the verdict.
-    let may_be_overtaken =
-        new.has_started && new.is_active && !new.has_older_release && can_replace(old, new);
+    let may_be_overtaken = new.has_started && new.is_active && can_replace(old, new);
     match loser(old, new) {
-        Some(Loser::Old) if !keeps_serving(old, new) => Verdict::Yield,
+        Some(Loser::Old) => Verdict::Yield,
         _ if may_be_overtaken && !old.has_quorum => Verdict::Hold,
         _ => Verdict::Serve,
     }
@@ -54,14 +53,14 @@ fn of_old(old: &Side, new: &Side) -> Verdict {
 
 fn of_new(old: &Side, new: &Side) -> Verdict {
     if is_forced_out(old, new) {
-        // The former leases are renewed until the old cluster stops, which a legacy one may never do.
-        let is_early = new.is_newcomer() && old.has_quorum && !old.is_legacy;
+        // The former leases are renewed until the old cluster stops.
+        let is_early = new.is_newcomer() && old.has_quorum;
         return if is_early { Verdict::Hold } else { Verdict::Serve };
     }
     match loser(old, new) {
         Some(Loser::New) if new.is_newcomer() && !new.is_rejected => Verdict::Exit,
         Some(Loser::New) => Verdict::Yield,
-        _ if keeps_serving(old, new) || old.has_quorum && !new.has_quorum => Verdict::Hold,
+        _ if old.has_quorum && !new.has_quorum => Verdict::Hold,
         _ => Verdict::Serve,
     }
 }
@@ -113,11 +112,6 @@ fn can_replace(old: &Side, new: &Side) -> bool {
     is_in_place && new.has_started
 }
 
-/// Older releases neither wait nor report their data exactly. With them, an old cluster that has a quorum continues.
-fn keeps_serving(old: &Side, new: &Side) -> bool {
-    old.has_quorum && (old.has_older_release || new.has_older_release)
-}
-
 #[cfg(test)]
 mod tests {
     use super::{Verdict::*, *};
@@ -159,7 +153,6 @@ mod tests {
     const FORCED: Change = |_, new| new.lineage.as_mut().unwrap().is_forced = true;
     const DRILL: Change = |_, new| new.addresses = ["m9".to_owned()].into();
     const UNRELATED: Change = |_, new| new.lineage.as_mut().unwrap().former_cluster_ids = vec![7];
-    const MIXED: Change = |old, _| old.has_older_release = true;
     const NEW_REJECTED: Change = |_, new| new.is_rejected = true;
 
     fn lose_quorum(side: &mut Side) {
@@ -214,7 +207,6 @@ mod tests {
         assert_eq!(verdicts(&[NEW_WROTE, NEW_LOST]), [Serve, Hold]);
         assert_eq!(verdicts(&[NEW_WROTE, DRILL]), [Serve, Yield]);
         assert_eq!(verdicts(&[NEW_WROTE, UNRELATED, NEWCOMER]), [Serve, Exit]);
-        assert_eq!(verdicts(&[NEW_WROTE, MIXED]), [Serve, Hold]);
         assert_eq!(verdicts(&[NEW_WROTE, NEW_REJECTED]), [Serve, Yield]);
     }
 
@@ -233,7 +225,6 @@ mod tests {
             FORCED,
             DRILL,
             UNRELATED,
-            MIXED,
             NEW_REJECTED,
         ];
         for subset in 0..1_u32 << all.len() {
