@@ -23,6 +23,7 @@
 //! followed by a frame, so that if its slot is corrupted later, the frame reveals the loss.
 
 use std::{
+    fmt,
     hash::{BuildHasher, Hasher, RandomState},
     io,
     ops::Range,
@@ -48,31 +49,14 @@ const GROWN_BYTES_MAX: usize = 32 << 20;
 /// grows.
 const GROWTH_STEP_BYTES: usize = 2 << 20;
 
-/// The on-disk layout of the log and checkpoints. The discriminants are the record's format
+/// The layout of the directory that a record describes. The discriminants are the record's format
 /// versions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Layout {
-    /// The released layout: two databases that are updated and deleted from in place.
+    /// Two databases that were updated in place. It is only read: see [`crate::conversion`].
     InPlace = 2,
     /// Sealed log databases and checkpoint files.
     AppendOnly = 3,
-}
-
-impl Layout {
-    fn encode(self, record: &Record) -> Vec<u8> {
-        match self {
-            Self::InPlace => encode_checked_as(self as u8, record),
-            Self::AppendOnly => encode_checked_as(self as u8, &(record, record.committed)),
-        }
-    }
-
-    fn decode(self, bytes: &[u8]) -> Result<Record, FormatError> {
-        match self {
-            Self::InPlace => decode_checked_as(self as u8, bytes),
-            Self::AppendOnly => decode_checked_as(self as u8, bytes)
-                .map(|(record, committed)| Record { committed, ..record }),
-        }
-    }
 }
 
 /// The durability record: what the log must hold after a crash.
@@ -97,12 +81,24 @@ pub(crate) struct Record {
     pub(crate) checkpoint: Option<Pointer>,
     /// The journal's id, size and last frame.
     pub(crate) journal: JournalRef,
-    /// The last committed entry. The in-place layout stores this in its database instead.
+    /// The last committed entry. The in-place layout has it in its database instead.
     #[serde(skip)]
     pub(crate) committed: Option<Position>,
 }
 
 impl Record {
+    fn encode(&self) -> Vec<u8> {
+        encode_checked_as(Layout::AppendOnly as u8, &(self, self.committed))
+    }
+
+    fn decode(bytes: &[u8]) -> Result<(Self, Layout), FormatError> {
+        if format::version(bytes) == Some(Layout::InPlace as u8) {
+            return Ok((decode_checked_as(Layout::InPlace as u8, bytes)?, Layout::InPlace));
+        }
+        let (record, committed) = decode_checked_as(Layout::AppendOnly as u8, bytes)?;
+        Ok((Self { committed, ..record }, Layout::AppendOnly))
+    }
+
     /// Returns the range of indices that the log's blocks cover.
     pub(crate) fn entries(&self) -> Range<u64> {
         self.base..self.last.map_or(0, |last| last.index.saturating_add(1))
@@ -120,6 +116,13 @@ pub(crate) struct Pointer {
     pub(crate) checksum: u32,
 }
 
+impl fmt::Display for Pointer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "checkpoint generation {}", self.generation)?;
+        self.last.map_or(Ok(()), |last| write!(f, " up to {last}"))
+    }
+}
+
 /// Reads and writes the durability record and the journal.
 pub(crate) struct DurabilityLog {
     disk: Arc<dyn Disk>,
@@ -127,11 +130,11 @@ pub(crate) struct DurabilityLog {
     next: Slot,
     /// Journal offset of the next frame.
     at: usize,
-    /// Bytes to which the journal may grow in the append-only layout.
+    /// Bytes to which the journal may grow.
     grown_bytes: usize,
     /// How much of the journal a small disk can afford to use.
     pub(crate) affordable_bytes: usize,
-    /// Changed only right before a rotation.
+    /// The layout that the newest slot describes.
     pub(crate) layout: Layout,
     /// The record to write next. Callers modify it freely; it becomes durable with `rotate_journal` or
     /// [`DurabilityLog::write_frame`].
@@ -151,7 +154,7 @@ impl DurabilityLog {
         let newest = newest_slot(&*disk)?;
         let found = newest.is_some();
         let (slot_record, layout, slot) =
-            newest.unwrap_or((Record::default(), Layout::InPlace, Slot::B));
+            newest.unwrap_or((Record::default(), Layout::AppendOnly, Slot::B));
         let (mut record, mut blocks) = (slot_record.clone(), Vec::new());
         let journal = disk.read_journal()?;
         if found {
@@ -162,7 +165,7 @@ impl DurabilityLog {
             };
             for frame in journal::scan(journal, &mark, slot_record.sequence)? {
                 let next = record.sequence + 1;
-                (record, blocks) = read_frame(layout, frame.into(), blocks)?;
+                record = read_frame(frame.into(), &record, &mut blocks)?;
                 if (record.sequence, record.journal.id) != (next, mark.id) {
                     return Err(unreadable());
                 }
@@ -189,18 +192,25 @@ impl DurabilityLog {
         })
     }
 
-    /// Lets the journal grow beyond its initial size `first_bytes`, once the layout is append-only.
+    /// Lets the journal grow beyond its initial size `first_bytes`.
     pub(crate) fn allow_growth(&mut self, first_bytes: usize) {
         let first = JournalRef::new(0, first_bytes).bytes();
         self.grown_bytes = (first * GROWTH_FACTOR).min(GROWN_BYTES_MAX);
     }
 
     /// Creates the journal and writes the first record. Durable when it returns.
-    pub(crate) fn create(&mut self, layout: Layout, journal_bytes: usize) -> io::Result<()> {
-        self.layout = layout;
+    pub(crate) fn create(&mut self, journal_bytes: usize) -> io::Result<()> {
         self.record.journal = JournalRef::new(random_id(), journal_bytes);
         self.disk.create_journal(&self.record.journal.blank(0))?;
         self.rotate_journal()
+    }
+
+    /// Writes the record of the last rotation to both slots, in today's format. The journal's
+    /// frames still follow it. Durable when it returns.
+    pub(crate) fn rewrite_slots(&mut self) -> io::Result<()> {
+        self.layout = Layout::AppendOnly;
+        self.write_slot()?;
+        self.write_slot()
     }
 
     /// Records the rotation at startup. Afterwards, the record always refers to a frame that is
@@ -224,7 +234,8 @@ impl DurabilityLog {
     }
 
     fn write_slot(&mut self) -> io::Result<()> {
-        let bytes = self.layout.encode(&self.slot_record);
+        debug_assert_eq!(self.layout, Layout::AppendOnly, "the conversion comes first");
+        let bytes = self.slot_record.encode();
         debug_assert!(bytes.len() <= SLOT_BYTES);
         self.disk.write_slot(self.next, &bytes)?;
         self.next = other(self.next);
@@ -239,7 +250,7 @@ impl DurabilityLog {
             return Ok(false);
         }
         let (old, max) = (self.record.journal.bytes(), self.grown_bytes.min(self.affordable_bytes));
-        if end <= old || end > max || self.layout == Layout::InPlace {
+        if end <= old || end > max {
             return Ok(end <= old);
         }
         let new = (old + old.min(GROWTH_STEP_BYTES)).clamp(end, max);
@@ -248,8 +259,7 @@ impl DurabilityLog {
         // Write both slots: if one were corrupted later, the old size in the other would hide the
         // frames in the new part.
         self.slot_record.journal.bytes = self.record.journal.bytes;
-        self.write_slot()?;
-        self.write_slot()?;
+        self.rewrite_slots()?;
         Ok(true)
     }
 
@@ -268,7 +278,7 @@ impl DurabilityLog {
         self.record.sequence += 1;
         self.record.journal.frame = self.record.sequence;
         let mut payload = Vec::with_capacity(RECORD_BYTES_MAX + bytes);
-        let record = self.layout.encode(&self.record);
+        let record = self.record.encode();
         debug_assert!(LENGTH_BYTES + record.len() <= RECORD_BYTES_MAX);
         for part in std::iter::once(&Bytes::from(record)).chain(blocks) {
             payload.put_u32_le(u32::try_from(part.len()).map_err(io::Error::other)?);
@@ -291,22 +301,23 @@ const RECORD_BYTES_MAX: usize = 512;
 fn newest_slot(disk: &dyn Disk) -> Result<Option<(Record, Layout, Slot)>, OpenError> {
     let mut newest: Option<(Record, Layout, Slot)> = None;
     let mut damaged = Vec::new();
-    let age = |record: &Record| (record.sequence, record.journal.bytes);
+    // Of two equal records the one in the old format wins, so that a conversion which has rewritten
+    // only one slot is repeated.
+    let age = |record: &Record, layout: Layout| {
+        (record.sequence, record.journal.bytes, layout == Layout::InPlace)
+    };
     for slot in [Slot::A, Slot::B] {
         let Some(bytes) = disk.read_slot(slot)? else { continue };
-        let layout = match format::version(&bytes) {
-            Some(2) => Layout::InPlace,
-            // A slot without a readable version is corrupt, which decoding reports.
-            Some(3) | None => Layout::AppendOnly,
-            Some(version) => {
-                return Err(OpenError::Format(format!(
-                    "the durability record is of version {version}, this build reads versions 2 and 3"
-                )));
-            }
-        };
-        match layout.decode(&bytes) {
-            Ok(record) => {
-                if newest.as_ref().is_none_or(|(other, ..)| age(other) < age(&record)) {
+        // A slot without a readable version is corrupt, which decoding reports.
+        if let Some(version @ (..2 | 4..)) = format::version(&bytes) {
+            return Err(OpenError::Format(format!(
+                "the durability record is of version {version}, this build reads versions 2 and 3"
+            )));
+        }
+        match Record::decode(&bytes) {
+            Ok((record, layout)) => {
+                let found = age(&record, layout);
+                if newest.as_ref().is_none_or(|(other, layout, _)| age(other, *layout) < found) {
                     newest = Some((record, layout, slot));
                 }
             }
@@ -324,18 +335,22 @@ fn newest_slot(disk: &dyn Disk) -> Result<Option<(Record, Layout, Slot)>, OpenEr
     Ok(newest)
 }
 
-/// Decodes a frame. Returns its record, and `blocks` extended by the frame's blocks.
+/// Decodes the frame that follows the record `previous`. Returns its record, and adds its blocks to
+/// `blocks`.
 fn read_frame(
-    layout: Layout,
     mut frame: Bytes,
-    mut blocks: Vec<Bytes>,
-) -> Result<(Record, Vec<Bytes>), OpenError> {
-    let record = next_part(&mut frame).and_then(|record| layout.decode(&record).ok());
-    let Some(record) = record else { return Err(unreadable()) };
+    previous: &Record,
+    blocks: &mut Vec<Bytes>,
+) -> Result<Record, OpenError> {
+    let record = next_part(&mut frame).and_then(|record| Record::decode(&record).ok());
+    let Some((mut record, layout)) = record else { return Err(unreadable()) };
+    if layout == Layout::InPlace {
+        record.committed = previous.committed;
+    }
     while !frame.is_empty() {
         blocks.push(next_part(&mut frame).ok_or_else(unreadable)?);
     }
-    Ok((record, blocks))
+    Ok(record)
 }
 
 fn next_part(frame: &mut Bytes) -> Option<Bytes> {

@@ -1,5 +1,4 @@
 //! What `node` needs for direct reads, and to work on the data directory of a stopped coordinator.
-//! Not part of the released API.
 
 use std::{io, path::Path, sync::Arc, time::Duration};
 

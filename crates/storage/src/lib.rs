@@ -18,7 +18,7 @@
 //!
 //! sled alone is not enough: each sync costs it several writes, and its recovery erases whatever
 //! follows a torn or corrupt segment. So its recovery never runs on the only copy of acknowledged
-//! data. Data from release 0.1.0 keeps a weaker layout until feature level 8 (`docs/operations/upgrade.md`).
+//! data. A start converts a directory that still has the first layout: see `conversion`.
 //!
 //! # The write path
 //!
@@ -69,6 +69,7 @@
 pub mod backup;
 pub mod checkpoint;
 mod confirmations;
+mod conversion;
 pub mod disk;
 mod durability;
 pub mod error;

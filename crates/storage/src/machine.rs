@@ -65,7 +65,6 @@ impl StateMachine {
         metrics: Arc<Metrics>,
         executor: Executor,
     ) -> Self {
-        log.raise_level(state.level());
         checkpoints.space().note_state(&state);
         let published = Arc::new(Published::new(view(state, &meta, 0)));
         Self { last: meta.last_log_id, published, checkpoints, log, metrics, executor }
@@ -124,7 +123,6 @@ impl StateMachine {
             view.index = index;
             view.term = term;
             self.published.mark(index, &view.state);
-            self.log.raise_level(view.state.level());
             self.checkpoints.space().note_state(&view.state);
             outcomes.unwrap_or_default()
         };
@@ -266,7 +264,6 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         })?;
 
         self.last = meta.last_log_id;
-        self.log.raise_level(state.level());
         self.checkpoints.space().note_state(&state);
         self.published.forget_marks();
         self.metrics.installs.fetch_add(1, Ordering::Relaxed);

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! open:  durability record, databases, identity       fails if locked, corrupt or foreign
-//! start: checkpoint, log                              fails if data is missing or corrupt
+//! start: checkpoint, log, conversion                  fails if data is missing or corrupt
 //! ```
 
 use std::{
@@ -22,17 +22,18 @@ use tokio::sync::watch;
 
 pub use crate::executor::Executor;
 use crate::{
-    checkpoint::{CheckpointLocations, Checkpoints, Generations},
+    checkpoint::{Checkpoints, DatabaseCheckpoint, Generations, is_in_files},
     confirmations::{self, Confirmations},
+    conversion,
     disk::{Disk, Space},
-    durability::{DurabilityLog, Layout},
+    durability::{DurabilityLog, Layout, Pointer},
     error::{CheckpointError, Fatal, OpenError},
     executor::{both, run},
     format::{decode_checked, encode_checked},
     identity::{self, NodeIdentity},
     journal::JOURNAL_BYTES,
     layout::Parts,
-    log::{Flusher, InPlace, LogReader, LogStore, Recovery, Shared},
+    log::{Flusher, LogReader, LogStore, Recovery, Shared},
     machine::StateMachine,
     metrics::Metrics,
     raft_types::{LogId, SnapshotMeta},
@@ -137,6 +138,15 @@ impl Running {
             }
         })
     }
+}
+
+/// The verified checkpoint from which a coordinator starts.
+struct Loaded {
+    generations: Generations,
+    /// The checkpoint, if it is not in files yet.
+    unconverted: Option<DatabaseCheckpoint>,
+    state: State,
+    meta: SnapshotMeta,
 }
 
 /// The result of [`Storage::start`].
@@ -296,44 +306,46 @@ impl Storage {
         let Phase::Open(mut durability) = std::mem::replace(&mut *phase, Phase::Closed) else {
             return Err(OpenError::Io(io::Error::other("already started or closed")));
         };
-        let Inner { parts, options, executor, level, metrics, fatal, .. } = &*self.inner;
-        let (databases, in_place) = (&parts.databases, parts.log.clone().map(InPlace::new));
-        let locations = CheckpointLocations {
-            directory: parts.directory.clone(),
-            state: parts.state.clone(),
-            is_released: durability.layout == Layout::InPlace,
-        };
+        let Inner { parts, options, executor, metrics, fatal, .. } = &*self.inner;
+        let Parts { directory, databases } = parts;
         let pointer = durability.record.checkpoint;
-        let covered = pointer.and_then(|pointer| pointer.last);
         let tail_bytes = options.tail_bytes_max;
-        let (loaded, recovery) = both(
-            *executor,
-            || {
-                let generations = Generations::load(locations, metrics.clone(), pointer, *level)?;
-                let initial = initial_state(&generations, identity)?;
-                Ok::<_, OpenError>((generations, initial))
-            },
-            || Recovery::read(databases, in_place.as_ref(), &mut durability, covered, tail_bytes),
-        );
-        let (generations, (initial, meta)) = loaded.map_err(OpenError::unwrapped)?;
+        let read_log = |durability: &mut DurabilityLog| {
+            conversion::read_committed(&**directory, durability)?;
+            Recovery::read(databases, durability, tail_bytes)
+        };
+        let (loaded, recovery) =
+            both(*executor, || self.load(pointer, identity), || read_log(&mut durability));
+        let Loaded { generations, unconverted, state, meta } =
+            loaded.map_err(OpenError::unwrapped)?;
         let recovery = match recovery.map_err(OpenError::unwrapped) {
             // Crash leftovers may be using the space that the copies need.
-            Err(error) if error.is_disk_full() && in_place.is_none() => {
+            Err(error) if error.is_disk_full() => {
                 generations.remove_leftovers()?;
-                Recovery::remove_unread(databases, &durability)?;
-                Recovery::read(databases, None, &mut durability, covered, tail_bytes)
+                if durability.layout == Layout::AppendOnly {
+                    Recovery::remove_unread(databases, &durability)?;
+                }
+                read_log(&mut durability)
             }
             recovery => recovery,
         };
-        let recovery = recovery.map_err(OpenError::unwrapped)?;
+        let mut recovery = recovery.map_err(OpenError::unwrapped)?;
+
         // Verification is complete: the disk may be modified from here on.
         if let Some(identity) = &*self.inner.identity.lock() {
             identity::write(&*self.inner.disk, identity)?;
         }
         generations.remove_leftovers()?;
-        let view = recovery.apply(databases, in_place.as_ref(), &mut durability)?;
+        if let Some(checkpoint) = unconverted {
+            let pointer = generations.convert(checkpoint, options.checkpoint_block_bytes)?;
+            recovery.set_checkpoint(pointer);
+        }
+        conversion::seal_log(&**directory, &mut durability)?;
+        let view = recovery.apply(databases, &mut durability)?;
+        conversion::remove_state(&**directory, &mut durability)?;
+
         let shared = Arc::new(Shared::new(view, databases.clone(), metrics.clone(), fatal.clone()));
-        let flusher = Flusher::new(shared.clone(), *durability, in_place, *executor, tail_bytes);
+        let flusher = Flusher::new(shared.clone(), *durability, *executor, tail_bytes);
         let flusher = Running::start(flusher, *executor, options)?;
         *phase = Phase::Started { shared: shared.clone(), flusher };
         let checkpoints = Checkpoints::new(
@@ -344,16 +356,44 @@ impl Storage {
             options.checkpoint_block_bytes,
         );
         let reader = LogReader::new(shared.clone(), *executor, options.payload_bytes_max);
-        let machine = StateMachine::new(
-            initial,
-            meta,
-            checkpoints.clone(),
-            shared,
-            metrics.clone(),
-            *executor,
-        );
+        let machine =
+            StateMachine::new(state, meta, checkpoints.clone(), shared, metrics.clone(), *executor);
         let published = machine.published().clone();
         Ok(Started { log: LogStore::new(reader), machine, published, checkpoints })
+    }
+
+    /// Loads and verifies the checkpoint that `pointer` names. Without one, the state is empty.
+    fn load(&self, pointer: Option<Pointer>, identity: Identity) -> Result<Loaded, OpenError> {
+        let Inner { parts: Parts { directory, .. }, level, metrics, .. } = &*self.inner;
+        let in_files = pointer.filter(is_in_files);
+        let generations = Generations::load(directory.clone(), metrics.clone(), in_files, *level)?;
+
+        let mut unconverted = None;
+        let (state, meta) = if let Some(current) = generations.current() {
+            (current.take()?, current.manifest.meta()?)
+        } else if let Some(pointer) = pointer {
+            let load = || DatabaseCheckpoint::load(&**directory, pointer, *level);
+            let (checkpoint, state) = match load() {
+                // The files of a conversion that crashed may be using the space that the copy needs.
+                Err(error) if error.is_disk_full() => {
+                    generations.remove_leftovers()?;
+                    load()?
+                }
+                loaded => loaded?,
+            };
+            (state, unconverted.insert(checkpoint).manifest.meta()?)
+        } else {
+            (State::new(identity), SnapshotMeta::default())
+        };
+
+        let found = state.identity();
+        if found != identity {
+            return Err(OpenError::WrongIdentity(format!(
+                "cluster {} restored {} times, expected {} restored {} times",
+                found.cluster_id, found.restore_epoch, identity.cluster_id, identity.restore_epoch
+            )));
+        }
+        Ok(Loaded { generations, unconverted, state, meta })
     }
 
     /// Returns a receiver that changes to `Some` once, when this coordinator must stop.
@@ -414,24 +454,6 @@ fn read_removal(disk: &dyn Disk) -> Result<Option<String>, OpenError> {
     Ok(Some(
         decode_checked(&bytes).unwrap_or_else(|_| "the removal record cannot be read".to_owned()),
     ))
-}
-
-/// Returns the state of the current checkpoint, or an empty state if there is none.
-fn initial_state(
-    generations: &Generations,
-    identity: Identity,
-) -> Result<(State, SnapshotMeta), OpenError> {
-    let Some(current) = generations.current() else {
-        return Ok((State::new(identity), SnapshotMeta::default()));
-    };
-    let found = current.manifest.summary.identity;
-    if found != identity {
-        return Err(OpenError::WrongIdentity(format!(
-            "cluster {} restored {} times, expected {} restored {} times",
-            found.cluster_id, found.restore_epoch, identity.cluster_id, identity.restore_epoch
-        )));
-    }
-    Ok((current.take()?, current.manifest.meta()?))
 }
 
 impl From<CheckpointError> for OpenError {

@@ -5,6 +5,7 @@
 
 use std::{
     io,
+    ops::Range,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -14,7 +15,7 @@ use std::{
 use bytes::Bytes;
 use quorate_storage::{
     Database, Disk, OpenError,
-    disk::{Batch, KeyValue, Slot},
+    disk::{Directory, KeyValue, Slot, Space},
 };
 
 /// A view of a disk that can be taken away.
@@ -66,8 +67,8 @@ impl LifeDatabase {
 }
 
 impl Database for LifeDatabase {
-    fn apply(&self, batch: Batch) -> io::Result<()> {
-        self.alive()?.apply(batch)
+    fn put(&self, key: &[u8], value: Bytes) -> io::Result<()> {
+        self.alive()?.put(key, value)
     }
 
     fn get(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
@@ -88,10 +89,65 @@ impl Database for LifeDatabase {
     }
 }
 
+/// The locked directory of such a disk.
+struct LifeDirectory {
+    directory: Arc<dyn Directory>,
+    life: Life,
+}
+
+impl LifeDirectory {
+    fn alive(&self) -> io::Result<&dyn Directory> {
+        self.life.alive().map(|()| &*self.directory)
+    }
+
+    fn wrap(&self, database: Arc<dyn Database>) -> Arc<dyn Database> {
+        Arc::new(LifeDatabase { database, life: self.life.clone() })
+    }
+}
+
+impl Directory for LifeDirectory {
+    fn list(&self, folder: &str) -> io::Result<Vec<String>> {
+        self.alive()?.list(folder)
+    }
+
+    fn write(&self, path: &str, parts: &[Bytes]) -> io::Result<()> {
+        self.alive()?.write(path, parts)
+    }
+
+    fn read(&self, path: &str, range: Option<Range<u64>>) -> io::Result<Option<Bytes>> {
+        self.alive()?.read(path, range)
+    }
+
+    fn remove(&self, paths: &[String]) -> io::Result<()> {
+        self.alive()?.remove(paths)
+    }
+
+    fn create(&self, name: &str) -> io::Result<Arc<dyn Database>> {
+        Ok(self.wrap(self.alive()?.create(name)?))
+    }
+
+    fn sync(&self, name: &str) -> io::Result<()> {
+        self.alive()?.sync(name)
+    }
+
+    fn open_copy(&self, name: &str) -> Result<Arc<dyn Database>, OpenError> {
+        Ok(self.wrap(self.alive()?.open_copy(name)?))
+    }
+
+    fn space(&self) -> Arc<Space> {
+        self.directory.space()
+    }
+
+    /// Also after the end, so that the next life can lock it.
+    fn close(&self) {
+        self.directory.close();
+    }
+}
+
 impl Disk for LifeDisk {
-    fn open(&self, name: &str) -> Result<Arc<dyn Database>, OpenError> {
-        let database = self.alive()?.open(name)?;
-        Ok(Arc::new(LifeDatabase { database, life: self.life.clone() }))
+    fn directory(&self) -> Result<Arc<dyn Directory>, OpenError> {
+        let directory = self.alive()?.directory()?;
+        Ok(Arc::new(LifeDirectory { directory, life: self.life.clone() }))
     }
 
     fn exists(&self, name: &str) -> io::Result<bool> {

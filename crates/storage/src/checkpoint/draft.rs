@@ -16,7 +16,7 @@ use super::{
     generation::{Generation, Location},
     manifest::Manifest,
     packing::{self, Usage},
-    store::{Name, Store},
+    store::Name,
 };
 use crate::{error::CheckpointError, executor::Throttle, format::Position};
 
@@ -45,44 +45,40 @@ impl Unwritten {
 /// An unfinished generation: the locations of the blocks written so far, by position.
 pub(super) struct Draft {
     checkpoints: Checkpoints,
-    store: Arc<Store>,
     locations: BTreeMap<usize, Location>,
 }
 
 impl Draft {
-    pub(super) fn new(checkpoints: Checkpoints, store: Arc<Store>) -> Self {
-        Self { checkpoints, store, locations: BTreeMap::new() }
+    pub(super) fn new(checkpoints: Checkpoints) -> Self {
+        Self { checkpoints, locations: BTreeMap::new() }
     }
 
-    /// Writes buffered blocks: as one file, or as one database value each.
+    /// Writes buffered blocks as one file.
     pub(super) fn write(&mut self, unwritten: Unwritten) -> io::Result<()> {
-        let per_object = if self.store.medium.packs_blocks() { usize::MAX } else { 1 };
-        let mut positions = unwritten.positions.into_iter();
-        for blocks in unwritten.blocks.chunks(per_object) {
-            let object = Arc::new(self.store.write(Name::Blocks, blocks)?);
-            let mut offset = 0;
-            for (block, position) in blocks.iter().zip(&mut positions) {
-                self.locations.insert(position, Location { object: object.clone(), offset });
-                offset += block.len() as u64;
-            }
-            self.checkpoints.metrics.checkpoint_bytes_written.fetch_add(offset, Ordering::Relaxed);
+        let Unwritten { positions, blocks, bytes } = unwritten;
+        if blocks.is_empty() {
+            return Ok(());
         }
+        let Checkpoints { generations, metrics, .. } = &self.checkpoints;
+        let object = generations.store.write(Name::Blocks, &blocks)?;
+        self.locations.extend(positions.into_iter().zip(Location::all_in(object, &blocks)));
+        metrics.checkpoint_bytes_written.fetch_add(bytes as u64, Ordering::Relaxed);
         Ok(())
     }
 
     /// Writes the manifest, after all blocks. The generation is then durable, but not yet current.
     pub(super) fn seal(self, manifest: Manifest, encoded: Bytes) -> io::Result<Arc<Generation>> {
         assert_eq!(self.locations.len(), manifest.blocks.len(), "every block is written");
-        Generation::seal(self.store, manifest, encoded, self.locations.into_values().collect())
+        let locations = self.locations.into_values().collect();
+        Generation::seal(&self.checkpoints.generations.store, manifest, encoded, locations)
     }
 
     /// Writes a frozen state: the blocks that changed since its base, and those of files that are repacked.
     pub(super) fn build(mut self, frozen: Frozen) -> Result<Arc<Generation>, CheckpointError> {
         let Frozen { state, last, membership, base } = frozen;
         let (checkpoints, last) = (self.checkpoints.clone(), last.map(Position::from));
-        // Blocks are shared only with a base that is not newer and is in the same store.
-        let base =
-            base.filter(|base| base.manifest.last <= last && Arc::ptr_eq(&base.store, &self.store));
+        // Blocks are shared only with a base that is not newer.
+        let base = base.filter(|base| base.manifest.last <= last);
         let (level, summary) = (state.level(), state.summary());
         let mut throttle = Throttle::new(checkpoints.executor, &checkpoints.metrics);
         let mut unwritten = Unwritten::default();
@@ -142,7 +138,7 @@ impl Draft {
 /// Returns how much of each of the base's files the shared blocks use.
 fn usage(base: &Generation, shared: &[(usize, usize)]) -> BTreeMap<Name, Usage> {
     let mut files = BTreeMap::new();
-    for &(_, at) in shared.iter().filter(|_| base.store.medium.packs_blocks()) {
+    for &(_, at) in shared {
         let object = &base.locations[at].object;
         let usage = files.entry(object.name).or_insert(Usage { used: 0, size: object.bytes });
         usage.used += u64::from(base.manifest.blocks[at].bytes);

@@ -9,37 +9,41 @@ use std::{collections::BTreeSet, io, ops::Range, sync::Arc};
 
 use bytes::Bytes;
 
-use super::store::{Index, Medium, Name};
+use super::store::Name;
 use crate::{
     disk::{CHECKPOINTS, Directory},
-    format::{FormatError, decode_checked, encode_checked},
+    durability::Pointer,
 };
 
-/// The first file number. Database values use lower numbers, so a generation's number identifies
-/// its medium.
+/// The first file number. The generations in the in-place layout's database have lower numbers.
 pub(super) const FIRST_NUMBER: u64 = 1_000_000_000_000;
 
 pub(super) struct Files(pub(super) Arc<dyn Directory>);
 
-impl Medium for Files {
-    fn packs_blocks(&self) -> bool {
-        true
-    }
+/// Returns whether a checkpoint is in files, and not in the database of the in-place layout.
+pub(crate) fn is_in_files(pointer: &Pointer) -> bool {
+    pointer.generation >= FIRST_NUMBER
+}
 
-    fn write(&self, name: Name, parts: &[Bytes]) -> io::Result<()> {
+impl Files {
+    /// Writes an object. Durable when it returns.
+    pub(super) fn write(&self, name: Name, parts: &[Bytes]) -> io::Result<()> {
         self.0.write(&path(name), parts)
     }
 
-    fn read(&self, name: Name, range: Option<Range<u64>>) -> io::Result<Option<Bytes>> {
+    /// Reads an object or a range of it. Returns `None` if the object is missing.
+    pub(super) fn read(&self, name: Name, range: Option<Range<u64>>) -> io::Result<Option<Bytes>> {
         self.0.read(&path(name), range)
     }
 
-    fn remove(&self, names: &[Name]) -> io::Result<()> {
+    /// Removes objects, including those that were written partially or not at all.
+    pub(super) fn remove(&self, names: &[Name]) -> io::Result<()> {
         let paths = names.iter().flat_map(|name| [path(*name), path(*name) + ".new"]);
         self.0.remove(&paths.collect::<Vec<_>>())
     }
 
-    fn retain(&self, names: &BTreeSet<Name>) -> io::Result<()> {
+    /// Removes all objects except `names`.
+    pub(super) fn retain(&self, names: &BTreeSet<Name>) -> io::Result<()> {
         let used: BTreeSet<String> = names.iter().copied().map(path).collect();
         let found =
             self.0.list(CHECKPOINTS)?.into_iter().map(|name| format!("{CHECKPOINTS}/{name}"));
@@ -48,14 +52,6 @@ impl Medium for Files {
             .filter(|path| [".blocks", ".manifest", ".new"].iter().any(|end| path.ends_with(end)));
         let leftovers: Vec<String> = own.filter(|path| !used.contains(path)).collect();
         if leftovers.is_empty() { Ok(()) } else { self.0.remove(&leftovers) }
-    }
-
-    fn encode(&self, index: Index) -> Vec<u8> {
-        encode_checked(&index)
-    }
-
-    fn decode(&self, bytes: &[u8]) -> Result<Index, FormatError> {
-        decode_checked(bytes)
     }
 }
 
@@ -66,6 +62,7 @@ fn path(name: Name) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{checkpoint::store::Index, format::encode_checked};
 
     #[test]
     fn golden_bytes() {

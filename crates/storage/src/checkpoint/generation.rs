@@ -21,7 +21,11 @@ use super::{
     manifest::Manifest,
     store::{Index, Name, Object, Store},
 };
-use crate::{durability::Pointer, error::CheckpointError};
+use crate::{
+    durability::Pointer,
+    error::CheckpointError,
+    format::{decode_checked, encode_checked},
+};
 
 /// Number of blocks that a thread reads and decodes per batch.
 const DECODED_TOGETHER: usize = 16;
@@ -35,6 +39,20 @@ pub(super) struct Location {
     pub(super) offset: u64,
 }
 
+impl Location {
+    /// Returns the location of each of the `blocks` that `object` consists of.
+    pub(super) fn all_in(object: Object, blocks: &[Bytes]) -> Vec<Self> {
+        let object = Arc::new(object);
+        let mut locations = Vec::with_capacity(blocks.len());
+        let mut offset = 0;
+        for block in blocks {
+            locations.push(Self { object: object.clone(), offset });
+            offset += block.len() as u64;
+        }
+        locations
+    }
+}
+
 /// A complete checkpoint on disk.
 pub(crate) struct Generation {
     pub(crate) manifest: Manifest,
@@ -42,7 +60,7 @@ pub(crate) struct Generation {
     pub(super) encoded: Bytes,
     /// The locations of the blocks after the manifest.
     pub(super) locations: Vec<Location>,
-    pub(super) store: Arc<Store>,
+    store: Arc<Store>,
     index: Object,
     /// The verified state, cached until `take` is called.
     loaded: Mutex<Option<State>>,
@@ -51,7 +69,7 @@ pub(crate) struct Generation {
 impl Generation {
     /// Writes the manifest for blocks that are already written, which makes the generation durable.
     pub(super) fn seal(
-        store: Arc<Store>,
+        store: &Arc<Store>,
         manifest: Manifest,
         encoded: Bytes,
         locations: Vec<Location>,
@@ -59,35 +77,25 @@ impl Generation {
         let blocks = locations.iter().map(|at| (at.object.name.number(), at.offset)).collect();
         let sizes = locations.iter().map(|at| (at.object.name.number(), at.object.bytes));
         let sizes = sizes.collect::<BTreeMap<_, _>>().into_iter().collect();
-        let index = store.medium.encode(Index { blocks, sizes, manifest: encoded.clone() });
+        let index = encode_checked(&Index { blocks, sizes, manifest: encoded.clone() });
         let index = store.write(Name::Manifest, &[index.into()])?;
+        let store = store.clone();
         Ok(Arc::new(Self { manifest, encoded, locations, store, index, loaded: Mutex::default() }))
     }
 
     /// Loads and verifies the generation that the durability record points to, including its state.
     pub(super) fn load(
-        store: Option<Arc<Store>>,
+        store: Arc<Store>,
         pointer: Pointer,
         known: Level,
     ) -> Result<Arc<Self>, CheckpointError> {
         let number = pointer.generation;
-        let name = match pointer.last {
-            Some(last) => format!("checkpoint generation {number} up to {last}"),
-            None => format!("checkpoint generation {number}"),
-        };
         let missing =
-            || damaged(format!("{name} was recorded as durable, its manifest is missing"));
-        let store = store.ok_or_else(missing)?;
-        let bytes = store.medium.read(Name::Manifest(number), None)?.ok_or_else(missing)?;
-        let Index { blocks, sizes, manifest: encoded } = (store.medium.decode(&bytes))
-            .map_err(|error| damaged(format!("the manifest of {name}: {error}")))?;
-        let manifest = Manifest::decode(&encoded, known)?;
-        let same = block::checksum(&encoded) == pointer.checksum
-            && manifest.last == pointer.last
-            && manifest.blocks.len() == blocks.len();
-        if !same {
-            return Err(damaged(format!("{name} is not the one that was recorded")));
-        }
+            || damaged(format!("{pointer} was recorded as durable, its manifest is missing"));
+        let bytes = store.files.read(Name::Manifest(number), None)?.ok_or_else(missing)?;
+        let Index { blocks, sizes, manifest: encoded } = decode_checked(&bytes)
+            .map_err(|error| damaged(format!("the manifest of {pointer}: {error}")))?;
+        let manifest = recorded_manifest(&encoded, blocks.len(), pointer, known)?;
         let (sizes, mut objects) = (BTreeMap::from_iter(sizes), BTreeMap::new());
         let locate = |(number, offset)| {
             let bytes = sizes.get(&number).copied().unwrap_or_default();
@@ -99,7 +107,7 @@ impl Generation {
         let this = Self { manifest, encoded, locations, store, index, loaded: Mutex::default() };
         match this.assemble().map(|state| this.hold(state)) {
             Ok(()) => Ok(Arc::new(this)),
-            Err(CheckpointError::Damaged(error)) => Err(damaged(format!("{name}: {error}"))),
+            Err(CheckpointError::Damaged(error)) => Err(damaged(format!("{pointer}: {error}"))),
             Err(error @ (CheckpointError::Newer(_) | CheckpointError::Io(_))) => Err(error),
         }
     }
@@ -152,7 +160,7 @@ impl Generation {
         range: Range<u64>,
         positions: &[usize],
     ) -> Result<Vec<Bytes>, CheckpointError> {
-        let read = self.store.medium.read(name, Some(range))?;
+        let read = self.store.files.read(name, Some(range))?;
         let mut rest = read.ok_or_else(|| damaged(format!("{name} is missing")))?;
         let verified = positions.iter().map(|&at| {
             let described = &self.manifest.blocks[at];
@@ -168,11 +176,13 @@ impl Generation {
     /// Verifies the stored manifest, which otherwise only a start reads.
     pub(super) fn verify_index(&self) -> Result<(), CheckpointError> {
         let name = self.index.name;
-        let medium = &self.store.medium;
+        let files = &self.store.files;
         let verify = || {
             let bytes =
-                medium.read(name, None)?.ok_or_else(|| damaged(format!("{name} is missing")))?;
-            medium.decode(&bytes).map(drop).map_err(|error| damaged(format!("{name}: {error}")))
+                files.read(name, None)?.ok_or_else(|| damaged(format!("{name} is missing")))?;
+            decode_checked::<Index>(&bytes)
+                .map(drop)
+                .map_err(|error| damaged(format!("{name}: {error}")))
         };
         verify().inspect_err(|_| self.index.is_corrupt.store(true, Ordering::Relaxed))
     }
@@ -208,4 +218,21 @@ impl Generation {
         })?;
         builder.finish().map_err(mismatch)
     }
+}
+
+/// Decodes a stored manifest, and checks that `pointer` names it and that it lists `blocks` blocks.
+pub(super) fn recorded_manifest(
+    encoded: &Bytes,
+    blocks: usize,
+    pointer: Pointer,
+    known: Level,
+) -> Result<Manifest, CheckpointError> {
+    let manifest = Manifest::decode(encoded, known)?;
+    let same = block::checksum(encoded) == pointer.checksum
+        && manifest.last == pointer.last
+        && manifest.blocks.len() == blocks;
+    if !same {
+        return Err(damaged(format!("{pointer} is not the one that was recorded")));
+    }
+    Ok(manifest)
 }

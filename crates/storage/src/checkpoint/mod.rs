@@ -8,9 +8,10 @@
 //! - `contents`: the decoded items of a block
 //! - `manifest`: the format of block 0
 //! - `build`: splitting a state into blocks, and reusing those of an older checkpoint
-//! - `store`: objects on disk and their removal; `files` and `released` are the two media
+//! - `store`: objects on disk and their removal; `files`: their names
+//! - `database`: reading a checkpoint of the in-place layout
 //! - `draft`: writing blocks; `packing`: which files are rewritten
-//! - `generation`: one checkpoint on disk; `generations`: the current one, and the migration
+//! - `generation`: one checkpoint on disk; `generations`: the current one
 //! - `backlog`: how much log was applied
 //! - `transfer`: receiving blocks from a peer
 //!
@@ -26,13 +27,13 @@ mod backlog;
 pub(crate) mod block;
 mod build;
 mod contents;
+mod database;
 mod draft;
 mod files;
 mod generation;
 mod generations;
 mod manifest;
 mod packing;
-mod released;
 mod store;
 mod transfer;
 
@@ -49,8 +50,8 @@ use quorate_core::{Level, State};
 
 pub use transfer::CheckpointWriter;
 
-pub(crate) use self::generations::{CheckpointLocations, Generations};
 use self::{backlog::Backlog, draft::Draft, generation::Generation};
+pub(crate) use self::{database::DatabaseCheckpoint, files::is_in_files, generations::Generations};
 use crate::{
     disk::Space,
     error::CheckpointError,
@@ -261,7 +262,7 @@ impl Checkpoints {
     }
 
     /// Returns whether the disk needs a checkpoint of `view` regardless of the log's length: to
-    /// migrate to files, to replace corrupt ones, or because the log consists of too many databases.
+    /// replace corrupt files, or because the log consists of too many databases.
     #[doc(hidden)]
     #[must_use]
     pub fn is_wanted(&self, view: &View) -> bool {
@@ -270,8 +271,7 @@ impl Checkpoints {
         let covered = last.map_or(0, |last| last.index);
         let log_needs_it = self.log.databases_after(covered) > LOG_DATABASES_MAX
             || self.read_errors().log_upto() > Some(covered);
-        self.generations.can_migrate(view.state.level())
-            || current.is_some_and(|current| current.is_corrupt())
+        current.is_some_and(|current| current.is_corrupt())
             || view.index.get() > covered && log_needs_it
     }
 
@@ -293,14 +293,12 @@ impl Checkpoints {
     /// current meanwhile. Returns the current checkpoint.
     pub(crate) async fn build(&self, frozen: Frozen) -> Result<Checkpoint, CheckpointError> {
         let began = Instant::now();
-        let store = self.generations.store_for(frozen.state.level())?;
         if let Some(base) = &frozen.base
             && base.manifest.last == frozen.last.map(Position::from)
-            && Arc::ptr_eq(&base.store, &store)
         {
             return Checkpoint::new(self, base.clone());
         }
-        let draft = Draft::new(self.clone(), store);
+        let draft = Draft::new(self.clone());
         let adopted = match run_in_background(self.executor, move || draft.build(frozen)).await? {
             Ok(generation) => self.adopt(generation).await.map_err(CheckpointError::from),
             Err(error) => Err(error),
@@ -325,8 +323,6 @@ impl Checkpoints {
 
     /// Durably makes a generation current, unless the current one is at least as new.
     async fn adopt(&self, generation: Arc<Generation>) -> io::Result<()> {
-        // A record in the released layout must not point to files.
-        self.log.raise_level(generation.manifest.level);
         self.generations.propose(generation.clone());
         self.log.set_checkpoint(generation.pointer()).await?;
         self.generations.promote(generation);

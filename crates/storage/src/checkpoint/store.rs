@@ -7,7 +7,6 @@
 use std::{
     collections::BTreeSet,
     fmt, io,
-    ops::Range,
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
@@ -19,7 +18,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
-use crate::format::FormatError;
+use super::files::{FIRST_NUMBER, Files};
 
 /// Number of objects removed per batch.
 const REMOVED_TOGETHER: usize = 16;
@@ -61,31 +60,9 @@ pub(super) struct Index {
     pub(super) manifest: Bytes,
 }
 
-/// A storage backend for objects: files, or the database of the released layout.
-pub(super) trait Medium: Send + Sync {
-    /// Whether an object can hold several blocks.
-    fn packs_blocks(&self) -> bool;
-
-    /// Writes an object. Once a manifest is written, it and all earlier objects are durable.
-    fn write(&self, name: Name, parts: &[Bytes]) -> io::Result<()>;
-
-    /// Reads an object or a range of it. Returns `None` if the object is missing.
-    fn read(&self, name: Name, range: Option<Range<u64>>) -> io::Result<Option<Bytes>>;
-
-    /// Removes objects, including those that were written partially or not at all.
-    fn remove(&self, names: &[Name]) -> io::Result<()>;
-
-    /// Removes all objects except `names`.
-    fn retain(&self, names: &BTreeSet<Name>) -> io::Result<()>;
-
-    fn encode(&self, index: Index) -> Vec<u8>;
-
-    fn decode(&self, bytes: &[u8]) -> Result<Index, FormatError>;
-}
-
-/// The objects of one medium.
+/// The objects of a disk.
 pub(super) struct Store {
-    pub(super) medium: Box<dyn Medium>,
+    pub(super) files: Files,
     next: AtomicU64,
     /// The objects loaded at startup. All others are crash leftovers; `None` once those are
     /// removed.
@@ -107,15 +84,10 @@ pub(super) struct Object {
 }
 
 impl Store {
-    /// Creates a store that numbers its objects starting at `first`.
-    pub(super) fn new(
-        medium: impl Medium + 'static,
-        first: u64,
-        has_garbage: Arc<Notify>,
-    ) -> Arc<Self> {
+    pub(super) fn new(files: Files, has_garbage: Arc<Notify>) -> Arc<Self> {
         Arc::new(Self {
-            medium: Box::new(medium),
-            next: first.into(),
+            files,
+            next: FIRST_NUMBER.into(),
             loaded: Mutex::new(Some(BTreeSet::new())),
             removing: Mutex::default(),
             garbage: Mutex::default(),
@@ -139,18 +111,18 @@ impl Store {
         name: fn(u64) -> Name,
         parts: &[Bytes],
     ) -> io::Result<Object> {
-        self.remove_leftovers()?;
+        debug_assert!(self.loaded.lock().is_none(), "a start removes the leftovers first");
         let name = name(self.next.fetch_add(1, Ordering::Relaxed));
         let bytes = parts.iter().map(|part| part.len() as u64).sum();
         let object = Object { store: self.clone(), name, bytes, is_corrupt: false.into() };
-        self.medium.write(name, parts)?;
+        self.files.write(name, parts)?;
         Ok(object)
     }
 
-    /// Removes crash leftovers. The first write also does this.
+    /// Removes crash leftovers.
     pub(super) fn remove_leftovers(&self) -> io::Result<()> {
         let mut loaded = self.loaded.lock();
-        loaded.iter().try_for_each(|names| self.medium.retain(names))?;
+        loaded.iter().try_for_each(|names| self.files.retain(names))?;
         *loaded = None;
         Ok(())
     }
@@ -167,7 +139,7 @@ impl Store {
             if names.is_empty() {
                 return Ok(());
             }
-            self.medium.remove(&names)?;
+            self.files.remove(&names)?;
             drop(removing);
             step();
         }

@@ -39,14 +39,6 @@ pub struct CheckpointWriter {
     builder: Option<Builder>,
 }
 
-/// Part of the released API.
-impl Drop for CheckpointWriter {
-    /// Turns the blocks of an unfinished transfer into garbage.
-    fn drop(&mut self) {
-        self.writing = None;
-    }
-}
-
 impl CheckpointWriter {
     pub(super) fn new(checkpoints: Checkpoints) -> Self {
         let unwritten = Unwritten::default();
@@ -79,8 +71,7 @@ impl CheckpointWriter {
             self.checkpoints
                 .space()
                 .check_fits(manifest.blocks.iter().map(|it| u64::from(it.bytes)).sum())?;
-            let store = self.checkpoints.generations.store_for(manifest.level)?;
-            self.writing = Some(Job::Done(Ok(Draft::new(self.checkpoints.clone(), store))));
+            self.writing = Some(Job::Done(Ok(Draft::new(self.checkpoints.clone()))));
             self.builder = Some(manifest.builder());
             self.head = Some((Arc::new(manifest), block));
         }

@@ -387,13 +387,13 @@ mod tests {
         assert_eq!(set_aside(&dir, ".lost").unwrap(), None, "nothing is there");
         let disk = SledDisk::new(&dir, SledOptions::default()).unwrap();
         assert_eq!(set_aside(&dir, ".lost").unwrap(), None, "nothing is in it");
-        let database = disk.open("log").unwrap();
+        let directory = disk.directory().unwrap();
+        directory.create("log").unwrap().close();
         disk.write_file("identity", b"who").unwrap();
         let refused = set_aside(&dir, ".lost").unwrap_err();
         assert!(matches!(refused, OpenError::Locked { .. }), "{refused}");
         assert!(dir.join("identity").exists());
-        database.close();
-        drop(database);
+        directory.close();
 
         let aside = set_aside(&dir, ".lost").unwrap().unwrap();
         assert_eq!(fs::read(aside.join("identity")).unwrap(), b"who");

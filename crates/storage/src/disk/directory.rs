@@ -1,5 +1,4 @@
-//! What the append-only layout needs beyond [`Disk`](super::Disk): creating and removing databases,
-//! and immutable files.
+//! The databases and the immutable files of a locked [`Disk`](super::Disk).
 //!
 //! Paths are relative to the data directory, with `/` between a folder and a name.
 
@@ -30,6 +29,9 @@ pub trait Directory: Send + Sync {
     /// Creates a database. Until its [`Database::sync`] has returned, a crash may leave any part of
     /// it, so it must not be opened again.
     fn create(&self, name: &str) -> io::Result<Arc<dyn Database>>;
+
+    /// Makes a database that another process has written durable as it is, without opening it.
+    fn sync(&self, name: &str) -> io::Result<()>;
 
     /// Opens a temporary copy of a database for reading. The original is not changed.
     fn open_copy(&self, name: &str) -> Result<Arc<dyn Database>, OpenError>;

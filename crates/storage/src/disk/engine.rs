@@ -14,7 +14,6 @@ use std::{
     fs::{self, File, OpenOptions},
     io,
     path::{Path, PathBuf},
-    sync::atomic::{AtomicUsize, Ordering},
     thread,
     time::{Duration, Instant},
 };
@@ -24,7 +23,7 @@ use parking_lot::RwLock;
 use quorate_platform::{private, try_lock};
 
 use super::{
-    Batch, Database, KeyValue, LOG, STATE, SledOptions, VALUE_BYTES_MAX,
+    Database, KeyValue, LOG, STATE, SledOptions, VALUE_BYTES_MAX,
     locked::remove,
     opener::Openers,
     panics::{Fault, catch_panic},
@@ -33,15 +32,10 @@ use super::{
 };
 use crate::error::OpenError;
 
-/// sled's segment size in the databases of the in-place layout (`log` and `state`).
+/// sled's segment size in `log` and `state`, which it must be told to read them.
 const SEGMENT_BYTES: usize = 8 << 20;
 /// The segment size in all other databases. sled buffers, writes and recovers whole segments.
 const SMALL_SEGMENT_BYTES: usize = 1 << 20;
-
-/// Maximum number of in-place changes between two syncs. sled reuses segments that it believes to
-/// be on disk, so less than one segment may be unsynced. It rewrites a node of up to 1 MiB on at
-/// most every other change.
-const UNSYNCED_CHANGES_MAX: usize = 8;
 
 /// Number of extra lookups per value. sled counts a node against its cache only after 64 accesses
 /// have accumulated in one of 256 shards, and values here are read and written only once. Without
@@ -53,7 +47,7 @@ const COUNTED_PART: u64 = 8;
 /// sled panics with a smaller cache.
 const CACHE_BYTES_MIN: u64 = 256;
 
-/// Name of the tree for small, frequently overwritten values.
+/// Name of the tree in which the in-place layout has the vote and the commit position.
 const SMALL: &str = "small";
 
 /// Retry interval for a lock that another process holds.
@@ -62,8 +56,6 @@ const UNLOCK_MAX: Duration = Duration::from_secs(1);
 
 /// What a database is opened for.
 pub(super) enum Role {
-    /// Updated and deleted from in place. It is recovered after a crash, so it syncs periodically.
-    InPlace,
     /// Newly created, and synced once when it is complete.
     AppendOnly,
     /// A temporary copy for reading, removed when it is closed.
@@ -85,8 +77,7 @@ impl Engine {
     /// Opens a database, which runs sled's recovery, or creates it.
     pub(super) fn open(&self, path: &Path, role: Role) -> Result<SledDatabase, OpenError> {
         let original = if let Role::Copy { original } = &role { original } else { path };
-        let is_in_place = matches!(role, Role::InPlace);
-        let is_large = is_in_place || original.ends_with(LOG) || original.ends_with(STATE);
+        let is_large = original.ends_with(LOG) || original.ends_with(STATE);
         // sled creates its files with the default mode, so the directory protects them.
         private::create_dir_all(path)?;
         let config = sled::Config::new()
@@ -98,17 +89,12 @@ impl Engine {
         let damaged = |fault| OpenError::Damaged(format!("{}: {fault}", original.display()));
         let large = self.open_when_unlocked(path, &config)?.map_err(damaged)?;
         let small = catch_panic("open", || large.open_tree(SMALL)).map_err(damaged)?;
-        let database = SledDatabase {
+        Ok(SledDatabase {
             trees: RwLock::new(Some(Trees { large, small })),
             file: OpenOptions::new().read(true).write(true).open(path.join("db"))?,
             path: path.to_owned(),
             role,
-            unsynced: AtomicUsize::new(0),
-        };
-        if is_in_place {
-            database.sync_metadata()?;
-        }
-        Ok(database)
+        })
     }
 
     /// Opens a database, waiting for its lock. The inner error means corruption.
@@ -137,8 +123,7 @@ impl Engine {
     }
 }
 
-/// Two trees that separate small, frequently changed values from large ones, because sled rewrites
-/// a whole node after every few changes to it.
+/// The two trees of a database.
 struct Trees {
     large: sled::Db,
     /// Keys that begin with a capital letter.
@@ -162,8 +147,6 @@ pub(super) struct SledDatabase {
     file: File,
     path: PathBuf,
     role: Role,
-    /// Number of changes since the last sync.
-    unsynced: AtomicUsize,
 }
 
 impl SledDatabase {
@@ -209,20 +192,12 @@ impl SledDatabase {
 }
 
 impl Database for SledDatabase {
-    fn apply(&self, batch: Batch) -> io::Result<()> {
-        let count = batch.changes.len();
-        debug_assert!(batch.changes.iter().all(|change| length(change) <= VALUE_BYTES_MAX));
-        let (small, large): (Vec<Change>, Vec<Change>) =
-            batch.changes.into_iter().partition(|(key, _)| is_small(key));
-        self.with("apply", |trees| {
-            apply(&trees.small, &small)?;
-            apply(&trees.large, &large)?;
-            let mut filled = large.iter().filter(|change| length(change) > 0);
-            filled.try_for_each(|(key, _)| touch_for_cache(&trees.large, key))
-        })?;
-        let unsynced = self.unsynced.fetch_add(count, Ordering::Relaxed) + count;
-        let is_due = matches!(self.role, Role::InPlace) && unsynced >= UNSYNCED_CHANGES_MAX;
-        if is_due { self.sync() } else { Ok(()) }
+    fn put(&self, key: &[u8], value: Bytes) -> io::Result<()> {
+        debug_assert!(value.len() <= VALUE_BYTES_MAX);
+        self.with("put", |trees| {
+            trees.of(key).insert(key, &*value)?;
+            if value.is_empty() { Ok(()) } else { touch_for_cache(trees.of(key), key) }
+        })
     }
 
     fn get(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
@@ -247,13 +222,9 @@ impl Database for SledDatabase {
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.unsynced.store(0, Ordering::Relaxed);
         self.with("flush", |trees| trees.large.flush())?;
         with_path_context(&self.path, || {
-            match self.role {
-                Role::InPlace => self.file.sync_data()?,
-                Role::AppendOnly | Role::Copy { .. } => self.sync_metadata()?,
-            }
+            self.sync_metadata()?;
             self.sync_blobs()
         })
     }
@@ -288,33 +259,6 @@ impl Drop for SledDatabase {
 /// Looks a key up repeatedly, so that sled counts its node against the cache: see [`EXTRA_LOOKUPS`].
 fn touch_for_cache(tree: &sled::Tree, key: &[u8]) -> sled::Result<()> {
     (0..EXTRA_LOOKUPS).try_for_each(|_| tree.contains_key(key).map(drop))
-}
-
-/// A key and its new value, or `None` to delete it.
-type Change = (Vec<u8>, Option<Bytes>);
-
-/// Applies changes atomically. sled writes a batch to its file immediately, in two parts that each
-/// wake another thread. A single change needs no batch, and stays buffered until a flush.
-fn apply(tree: &sled::Tree, changes: &[Change]) -> sled::Result<()> {
-    match changes {
-        [] => Ok(()),
-        [(key, Some(value))] => tree.insert(key, &**value).map(drop),
-        [(key, None)] => tree.remove(key).map(drop),
-        changes => {
-            let mut batch = sled::Batch::default();
-            for (key, value) in changes {
-                match value {
-                    Some(value) => batch.insert(&**key, &**value),
-                    None => batch.remove(&**key),
-                }
-            }
-            tree.apply_batch(batch)
-        }
-    }
-}
-
-fn length((_, value): &Change) -> usize {
-    value.as_ref().map_or(0, Bytes::len)
 }
 
 fn is_lock(error: &sled::Error) -> bool {

@@ -145,6 +145,12 @@ impl Directory for LockedDirectory {
         Ok(Arc::new(self.engine.open(&path, Role::AppendOnly).map_err(io::Error::other)?))
     }
 
+    fn sync(&self, name: &str) -> io::Result<()> {
+        let _held = self.held()?;
+        let path = self.dir.join(name);
+        with_path_context(&path, || sync_all(&path))
+    }
+
     fn open_copy(&self, name: &str) -> Result<Arc<dyn Database>, OpenError> {
         let _held = self.held()?;
         let original = self.dir.join(name);
@@ -197,7 +203,7 @@ pub(super) fn lock_all(dir: &Path) -> io::Result<Option<Vec<File>>> {
     lock_files(dir, &[LOCK.to_owned(), sled_file(LOG), sled_file(STATE)])
 }
 
-/// Returns the file that sled locks. Released coordinators hold no other locks.
+/// Returns the file that sled locks. A coordinator of release 0.1 holds no other locks.
 fn sled_file(database: &str) -> String {
     format!("{database}/db")
 }
@@ -222,6 +228,14 @@ fn copy(from: &Path, to: &Path) -> io::Result<()> {
         if from.is_dir() { copy(&from, &to) } else { fs::copy(from, to).map(drop) }?;
     }
     Ok(())
+}
+
+/// Syncs a file, or a folder with everything in it.
+fn sync_all(path: &Path) -> io::Result<()> {
+    if path.is_dir() {
+        fs::read_dir(path)?.try_for_each(|entry| sync_all(&entry?.path()))?;
+    }
+    File::open(path)?.sync_all()
 }
 
 /// Removes a file or a folder, if it exists.

@@ -1,8 +1,7 @@
 //! An in-memory disk with simulated power loss, for tests and simulation.
 //!
-//! It provides only the guarantees of [`Disk`]: a crash keeps a prefix of each database's unsynced
-//! batches, and may tear the slot or journal range that was being written. In a database from
-//! [`Directory::create`], any subset of those batches may survive.
+//! It provides only the guarantees of [`Disk`]: a crash keeps any subset of a database's unsynced
+//! writes, and may tear the slot or journal range that was being written.
 
 mod directory;
 
@@ -13,8 +12,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 use self::directory::MemoryDirectory;
 use super::{
-    Batch, CHECKPOINTS, Database, Directory, Disk, KeyValue, LOG, SLOT_BYTES, STATE, Slot,
-    log_first,
+    CHECKPOINTS, Database, Directory, Disk, KeyValue, LOG, SLOT_BYTES, STATE, Slot, log_first,
 };
 use crate::{error::OpenError, journal::SECTOR_BYTES};
 
@@ -64,9 +62,7 @@ enum Power {
 struct Contents {
     durable: Map,
     current: Map,
-    pending: Vec<Batch>,
-    /// Whether a crash may keep a batch and lose an earlier one.
-    is_unordered: bool,
+    pending: Vec<(Vec<u8>, Bytes)>,
 }
 
 impl MemoryDisk {
@@ -76,7 +72,7 @@ impl MemoryDisk {
         Self::default()
     }
 
-    /// Simulates a power cycle. Each database keeps a prefix of its unsynced batches, chosen by
+    /// Simulates a power cycle. Each database keeps some of its unsynced writes, chosen by
     /// `seed`. Everything opened earlier fails from now on.
     pub fn crash(&self, seed: u64) {
         let mut disk_state = self.disk_state.lock();
@@ -100,10 +96,10 @@ impl MemoryDisk {
             draw = mix(draw);
             let pending = std::mem::take(&mut contents.pending);
             let kept = usize::try_from(draw % (pending.len() as u64 + 1)).unwrap_or(0);
-            for batch in pending.into_iter().take(kept) {
-                draw = if contents.is_unordered { mix(draw) } else { draw };
-                if !contents.is_unordered || !draw.is_multiple_of(4) {
-                    write(&mut contents.durable, batch);
+            for (key, value) in pending.into_iter().take(kept) {
+                draw = mix(draw);
+                if !draw.is_multiple_of(4) {
+                    contents.durable.insert(key, value);
                 }
             }
             contents.current = contents.durable.clone();
@@ -116,7 +112,7 @@ impl MemoryDisk {
         self.disk_state.lock().torn.is_some()
     }
 
-    /// Cuts the power after `writes` more writes (batches, syncs, slots, frames, files). The
+    /// Cuts the power after `writes` more writes (keys, syncs, slots, frames, files). The
     /// in-place write in flight is torn, and all operations fail until [`Self::crash`].
     pub fn fail_after(&self, writes: u64) {
         self.disk_state.lock().power = Power::Failing(writes);
@@ -129,6 +125,26 @@ impl MemoryDisk {
             return Err(ended());
         }
         Ok(disk_state)
+    }
+
+    /// Opens a database, and creates it if it is missing.
+    ///
+    /// # Errors
+    /// Fails if the disk has no power.
+    pub fn open(&self, name: &str) -> Result<Arc<dyn Database>, OpenError> {
+        let mut disk_state = self.live()?;
+        disk_state.powered()?;
+        disk_state.databases.entry(name.to_owned()).or_default();
+        let (name, crash_count) = (name.to_owned(), disk_state.crash_count);
+        Ok(Arc::new(MemoryDatabase { disk_state: self.disk_state.clone(), name, crash_count }))
+    }
+
+    /// Removes a key from a database, for corruption tests.
+    pub fn lose_key(&self, name: &str, key: &[u8]) {
+        if let Some(contents) = self.disk_state.lock().databases.get_mut(name) {
+            contents.current.remove(key);
+            contents.durable.remove(key);
+        }
     }
 
     /// Flips a bit in a slot, for corruption tests.
@@ -217,30 +233,13 @@ fn mix(seed: u64) -> u64 {
     z ^ (z >> 31)
 }
 
-fn write(map: &mut Map, batch: Batch) {
-    for (key, value) in batch.changes {
-        match value {
-            Some(value) => map.insert(key, value),
-            None => map.remove(&key),
-        };
-    }
-}
-
 impl Disk for MemoryDisk {
-    fn open(&self, name: &str) -> Result<Arc<dyn Database>, OpenError> {
-        let mut disk_state = self.live()?;
-        disk_state.powered()?;
-        disk_state.databases.entry(name.to_owned()).or_default();
-        let (name, crash_count) = (name.to_owned(), disk_state.crash_count);
-        Ok(Arc::new(MemoryDatabase { disk_state: self.disk_state.clone(), name, crash_count }))
-    }
-
-    fn directory(&self) -> Result<Option<Arc<dyn Directory>>, OpenError> {
+    fn directory(&self) -> Result<Arc<dyn Directory>, OpenError> {
         let crash_count = Some(self.live()?.crash_count);
-        Ok(Some(Arc::new(MemoryDirectory::new(Self {
+        Ok(Arc::new(MemoryDirectory::new(Self {
             disk_state: self.disk_state.clone(),
             crash_count,
-        }))))
+        })))
     }
 
     fn exists(&self, name: &str) -> io::Result<bool> {
@@ -345,11 +344,11 @@ impl MemoryDatabase {
 }
 
 impl Database for MemoryDatabase {
-    fn apply(&self, batch: Batch) -> io::Result<()> {
+    fn put(&self, key: &[u8], value: Bytes) -> io::Result<()> {
         self.spend()?;
         self.with(|contents| {
-            write(&mut contents.current, batch.clone());
-            contents.pending.push(batch);
+            contents.current.insert(key.to_vec(), value.clone());
+            contents.pending.push((key.to_vec(), value));
         })
     }
 
@@ -366,11 +365,7 @@ impl Database for MemoryDatabase {
 
     fn sync(&self) -> io::Result<()> {
         self.spend()?;
-        self.with(|contents| {
-            for batch in std::mem::take(&mut contents.pending) {
-                write(&mut contents.durable, batch);
-            }
-        })
+        self.with(|contents| contents.durable.extend(contents.pending.drain(..)))
     }
 
     fn close(&self) {}

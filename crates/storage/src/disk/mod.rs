@@ -1,8 +1,8 @@
 //! The disk abstraction: ordered databases with a sync operation, two small slots and a journal
 //! that are overwritten in place, and small files that are replaced atomically.
 //!
-//! Invariants: writes to one database become durable in order: after a crash each database holds
-//! a prefix of what was applied to it, and at least what was applied before its last `sync`.
+//! Invariant: a database is written once and synced as a whole. After that, only copies of it are
+//! opened.
 
 pub(crate) mod aside;
 mod directory;
@@ -15,7 +15,6 @@ mod reserve;
 mod sled;
 mod small_files;
 mod space;
-mod staged;
 
 use std::{io, sync::Arc};
 
@@ -24,19 +23,20 @@ use bytes::Bytes;
 #[doc(hidden)]
 pub use aside::{begin_archive, finish_archive};
 pub use aside::{check_unused, set_aside};
+pub use directory::Directory;
 pub use memory::MemoryDisk;
 pub use sled::{SledDisk, SledOptions};
 #[doc(hidden)]
 pub use space::{Measurement, Space};
 
-pub(crate) use self::{directory::Directory, space::NoSpace, staged::Staged};
+pub(crate) use self::space::NoSpace;
 use crate::error::OpenError;
 
-/// The log database of the in-place layout, and the one that begins at index 0 of the append-only layout.
+/// The log database that begins at index 0, and the only one of the in-place layout.
 pub(crate) const LOG: &str = "log";
 /// The checkpoint database of the in-place layout.
 pub(crate) const STATE: &str = "state";
-/// The folder with the checkpoint files of the append-only layout.
+/// The folder with the checkpoint files.
 pub(crate) const CHECKPOINTS: &str = "checkpoints";
 
 /// Returns the name of the log database whose first entry has index `first`.
@@ -54,50 +54,18 @@ fn closed() -> io::Error {
     io::Error::new(io::ErrorKind::NotConnected, "the database is closed")
 }
 
-/// Changes to a database, applied in order, except that keys beginning with a capital letter come
-/// first. Each of the two groups is applied atomically.
-#[derive(Debug, Clone, Default)]
-pub struct Batch {
-    /// Keys and their new values. `None` deletes the key.
-    pub changes: Vec<(Vec<u8>, Option<Bytes>)>,
-}
-
-impl Batch {
-    /// Sets a key.
-    pub fn put(&mut self, key: impl Into<Vec<u8>>, value: impl Into<Bytes>) {
-        self.changes.push((key.into(), Some(value.into())));
-    }
-
-    /// Deletes a key.
-    pub fn delete(&mut self, key: impl Into<Vec<u8>>) {
-        self.changes.push((key.into(), None));
-    }
-
-    /// Returns whether the batch has no changes.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.changes.is_empty()
-    }
-
-    /// Applies the changes one by one, so a crash may keep only a prefix. An atomic batch would
-    /// make sled write its file twice and stall all databases of the process meanwhile.
-    pub(crate) fn apply_singly(self, db: &dyn Database) -> io::Result<()> {
-        self.changes.into_iter().try_for_each(|change| db.apply(Self { changes: vec![change] }))
-    }
-}
-
 /// A key with its value.
 pub type KeyValue = (Bytes, Bytes);
 
 /// An ordered database of small values (see [`VALUE_BYTES_MAX`]). Keys that begin with a capital
-/// letter are for frequently overwritten values. A scan covers either those keys or the others.
+/// letter are kept apart: a scan covers either those keys or the others.
 pub trait Database: Send + Sync {
-    /// Applies a batch. It is visible to every later read, and durable after the next
+    /// Sets a key. It is visible to every later read, and durable after the next
     /// [`Database::sync`].
     ///
     /// # Errors
-    /// Fails on an I/O error. The batch may or may not have been applied.
-    fn apply(&self, batch: Batch) -> io::Result<()>;
+    /// Fails on an I/O error. The key may or may not have been set.
+    fn put(&self, key: &[u8], value: Bytes) -> io::Result<()>;
 
     /// Returns the value of a key, or `None` if it is missing.
     ///
@@ -112,10 +80,10 @@ pub trait Database: Send + Sync {
     /// Fails on an I/O error.
     fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> io::Result<Vec<KeyValue>>;
 
-    /// Makes all previously applied batches durable (fsync).
+    /// Makes all earlier writes durable (fsync).
     ///
     /// # Errors
-    /// Fails on an I/O error. Batches applied since the last sync may or may not be durable.
+    /// Fails on an I/O error. Writes since the last sync may or may not be durable.
     fn sync(&self) -> io::Result<()>;
 
     /// Releases the files and the lock. All later operations fail. Idempotent.
@@ -141,26 +109,11 @@ pub const SLOT_BYTES: usize = 4096;
 
 /// The persistent storage of one coordinator: databases, slots, a journal and small files.
 pub trait Disk: Send + Sync {
-    /// Opens a database, creating it if it is missing.
+    /// Locks the disk, and returns its databases and checkpoint files.
     ///
     /// # Errors
-    /// Fails with [`OpenError`] if the database is locked, corrupt or unreadable.
-    fn open(&self, name: &str) -> Result<Arc<dyn Database>, OpenError>;
-
-    /// Opens two databases. If two processes call this concurrently, one of them gets both.
-    ///
-    /// # Errors
-    /// Fails with [`OpenError`] if a database is locked, corrupt or unreadable.
-    fn open_both(&self, [one, other]: [&str; 2]) -> Result<[Arc<dyn Database>; 2], OpenError> {
-        Ok([self.open(one)?, self.open(other)?])
-    }
-
-    /// Locks the disk for the append-only layout. Returns `None` if it supports only the in-place
-    /// layout.
-    #[doc(hidden)]
-    fn directory(&self) -> Result<Option<Arc<dyn Directory>>, OpenError> {
-        Ok(None)
-    }
+    /// Fails with [`OpenError`] if the disk is locked or unreadable.
+    fn directory(&self) -> Result<Arc<dyn Directory>, OpenError>;
 
     /// Returns whether a database exists.
     ///
@@ -195,8 +148,8 @@ pub trait Disk: Send + Sync {
     fn create_journal(&self, content: &[u8]) -> io::Result<()>;
 
     /// Overwrites a range of the journal in place; durable when it returns. After a crash, each
-    /// 512-byte sector of the range has either its old or its new content. This crate's disks also
-    /// extend the journal.
+    /// 512-byte sector of the range has either its old or its new content. A range beyond the end
+    /// extends the journal.
     ///
     /// # Errors
     /// Fails on an I/O error.

@@ -6,24 +6,17 @@ use std::{
     os::unix::fs::FileExt,
     path::{Path, PathBuf},
     sync::Arc,
-    thread,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use quorate_platform::{drop_cached_pages, private, try_lock};
+use quorate_platform::{drop_cached_pages, private};
 
 use super::{
-    Database, Directory, Disk, SLOT_BYTES, Slot, Space,
-    engine::{Engine, LOCK_RETRY, Role},
-    locked::LockedDirectory,
-    panics,
+    Directory, Disk, SLOT_BYTES, Slot, Space, engine::Engine, locked::LockedDirectory, panics,
 };
-use crate::{
-    error::OpenError,
-    executor::{Executor, both},
-};
+use crate::error::OpenError;
 
 /// A write of this size may be cached in large pages, which every later fsync would scan in full.
 const LARGE_WRITE_BYTES: usize = 256 << 10;
@@ -72,23 +65,6 @@ impl SledDisk {
         let engine = Arc::new(Engine::new(options));
         let space = Arc::new(Space::new(dir.clone()));
         Ok(Self { dir, engine, space, slots: Mutex::default(), journal: Mutex::default() })
-    }
-
-    /// Locks the directory against other processes that open its databases. Returns `None` if the
-    /// file system cannot lock directories.
-    fn lock_for_open(&self) -> Result<Option<File>, OpenError> {
-        let (dir, began) = (File::open(&self.dir)?, Instant::now());
-        let waited = self.engine.options.lock_wait;
-        loop {
-            match try_lock(&dir) {
-                Ok(true) => return Ok(Some(dir)),
-                Ok(false) if began.elapsed() < waited => thread::sleep(LOCK_RETRY),
-                Ok(false) => {
-                    return Err(OpenError::Locked { path: self.dir.clone(), waited });
-                }
-                Err(_) => return Ok(None),
-            }
-        }
     }
 
     /// Reads a file that is overwritten in place, and checks that it is writable. Syncs it first,
@@ -145,23 +121,9 @@ impl SledDisk {
 }
 
 impl Disk for SledDisk {
-    fn open(&self, name: &str) -> Result<Arc<dyn Database>, OpenError> {
-        Ok(Arc::new(self.engine.open(&self.dir.join(name), Role::InPlace)?))
-    }
-
-    /// Opens both in parallel, because sled reads everything written since a database was last
-    /// opened.
-    fn open_both(&self, [one, other]: [&str; 2]) -> Result<[Arc<dyn Database>; 2], OpenError> {
-        let Some(_turn) = self.lock_for_open()? else {
-            return Ok([self.open(one)?, self.open(other)?]);
-        };
-        let (one, other) = both(Executor::Threads, || self.open(one), || self.open(other));
-        Ok([one?, other?])
-    }
-
-    fn directory(&self) -> Result<Option<Arc<dyn Directory>>, OpenError> {
+    fn directory(&self) -> Result<Arc<dyn Directory>, OpenError> {
         let (engine, space) = (self.engine.clone(), self.space.clone());
-        Ok(Some(Arc::new(LockedDirectory::open(&self.dir, engine, space)?)))
+        Ok(Arc::new(LockedDirectory::open(&self.dir, engine, space)?))
     }
 
     fn exists(&self, name: &str) -> io::Result<bool> {

@@ -94,22 +94,24 @@ fn quarantine(path: &Path, name: &str) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::disk::{Batch, Disk, SledDisk, SledOptions};
+    use crate::disk::{
+        Database, SledOptions,
+        engine::{Engine, Role, SledDatabase},
+    };
 
-    /// Writes enough, and deletes most of it, for sled to use its segments again.
+    fn open(dir: &Path) -> SledDatabase {
+        Engine::new(SledOptions::default()).open(&dir.join("log"), Role::AppendOnly).unwrap()
+    }
+
+    /// Overwrites enough for sled to use its segments again.
     fn fill(dir: &Path, round: u8) {
-        let database = SledDisk::new(dir, SledOptions::default()).unwrap().open("log").unwrap();
-        for batch in 0..60_u8 {
-            let mut changes = Batch::default();
+        let database = open(dir);
+        for pass in 0..60_u8 {
             for key in 0..20_u8 {
-                changes.put([b'b', batch % 12, key], vec![round ^ key; 30_000]);
+                database.put(&[b'b', pass % 3, key], vec![round ^ key; 30_000].into()).unwrap();
             }
-            database.apply(changes).unwrap();
         }
-        let mut gone = Batch::default();
-        (3..12).for_each(|batch| (0..20).for_each(|key| gone.delete([b'b', batch, key])));
-        gone.put(*b"Small", vec![round; 10]);
-        database.apply(gone).unwrap();
+        database.put(b"Small", vec![round; 10].into()).unwrap();
         database.sync().unwrap();
         database.close();
     }
@@ -124,9 +126,8 @@ mod tests {
             let mut names = entries.map(|name| name.to_string_lossy().into_owned());
             names.find(|name| name.starts_with(beginning)).expect("sled wrote it")
         };
-        let disk = SledDisk::new(dir.path(), SledOptions::default()).unwrap();
         let contents = || {
-            let database = disk.open("log").unwrap();
+            let database = open(dir.path());
             let rows = database.scan(b"b", b"c", 1_000).unwrap();
             let small = database.get(b"Small").unwrap();
             database.close();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_fuzz::Target;
 
-use super::{DurabilityLog, Layout};
+use super::{DurabilityLog, Record};
 use crate::{
     disk::{Disk, MemoryDisk, SLOT_BYTES, Slot},
     error::OpenError,
@@ -19,7 +19,7 @@ const JOURNAL_BYTES: usize = 16 << 10;
 fn written(frames: u64) -> Arc<MemoryDisk> {
     let disk = Arc::new(MemoryDisk::new());
     let mut durability = DurabilityLog::open(disk.clone()).unwrap();
-    durability.create(Layout::AppendOnly, JOURNAL_BYTES).unwrap();
+    durability.create(JOURNAL_BYTES).unwrap();
     durability.rotate_journal().unwrap();
     for number in 1..=frames {
         durability.record.vote = Some(VoteRecord { term: number, committed: true, voted_for: 1 });
@@ -83,11 +83,11 @@ fn slots_of_the_record() {
     let disk = written(2);
     let journal = disk.read_journal().unwrap().unwrap();
     let [one, other] = slots(&disk);
-    let record = |bytes: &[u8]| Layout::AppendOnly.decode(bytes).unwrap();
+    let record = |bytes: &[u8]| Record::decode(bytes).unwrap().0;
     // Corrupt the newer slot, and keep the older one as the fallback.
     let (older, newer) =
         if record(&one).sequence < record(&other).sequence { (one, other) } else { (other, one) };
-    let sealed = Layout::AppendOnly.encode(&record(&newer));
+    let sealed = record(&newer).encode();
     let repair = |bytes: &mut Vec<u8>| {
         bytes.truncate(SLOT_BYTES);
         crate::format::fuzz::repair(bytes);

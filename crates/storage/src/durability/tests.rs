@@ -26,7 +26,7 @@ fn record() -> Record {
 fn new(disk: &MemoryDisk) -> DurabilityLog {
     let mut durability = DurabilityLog::open(Arc::new(disk.clone())).unwrap();
     assert!(!durability.found);
-    durability.create(Layout::AppendOnly, JOURNAL_BYTES).unwrap();
+    durability.create(JOURNAL_BYTES).unwrap();
     durability
 }
 
@@ -37,12 +37,11 @@ fn write(durability: &mut DurabilityLog, index: u64) {
 
 #[test]
 fn golden_bytes() {
-    assert_eq!(Layout::InPlace.encode(&record()), GOLDEN);
-    assert_eq!(Layout::InPlace.decode(GOLDEN), Ok(record()));
+    assert_eq!(Record::decode(GOLDEN), Ok((record(), Layout::InPlace)));
     let record = Record { committed: Some(Position { term: 4, index: 9 }), ..record() };
-    let bytes = Layout::AppendOnly.encode(&record);
+    let bytes = record.encode();
     assert_eq!((bytes[0], &bytes[9..]), (3, &[&GOLDEN[9..], &[1, 4, 9]].concat()[..]));
-    assert_eq!(Layout::AppendOnly.decode(&bytes), Ok(record));
+    assert_eq!(Record::decode(&bytes), Ok((record, Layout::AppendOnly)));
 }
 
 #[test]
@@ -114,7 +113,7 @@ fn the_very_first_slot_may_be_torn() {
     let disk = MemoryDisk::new();
     let mut durability = DurabilityLog::open(Arc::new(disk.clone())).unwrap();
     disk.fail_after(1);
-    assert!(durability.create(Layout::AppendOnly, JOURNAL_BYTES).is_err());
+    assert!(durability.create(JOURNAL_BYTES).is_err());
     disk.crash(0);
     assert!(!DurabilityLog::open(Arc::new(disk)).unwrap().found);
 }
@@ -162,7 +161,7 @@ fn a_growing_journal_keeps_its_frames_through_a_power_cut_or_a_damaged_slot() {
         let disk = MemoryDisk::new();
         let open = || DurabilityLog::open(Arc::new(disk.clone())).unwrap();
         let mut durability = open();
-        durability.create(Layout::AppendOnly, 4096).unwrap();
+        durability.create(4096).unwrap();
         durability.allow_growth(4096);
         disk.fail_after(writes);
         let frames = std::iter::repeat_with(|| durability.write_frame(&["block".into()]));
@@ -209,7 +208,7 @@ fn a_record_fits_into_a_slot() {
         journal: JournalRef { id: u64::MAX, bytes: u32::MAX, frame: u64::MAX },
         committed: position,
     };
-    assert!(Layout::AppendOnly.encode(&largest).len() + LENGTH_BYTES <= RECORD_BYTES_MAX);
+    assert!(largest.encode().len() + LENGTH_BYTES <= RECORD_BYTES_MAX);
     const { assert!(RECORD_BYTES_MAX <= SLOT_BYTES) };
 }
 

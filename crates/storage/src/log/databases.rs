@@ -5,8 +5,6 @@
 //! blocks, so a start discards it. A sealed database is read from a copy, and removed as a whole.
 //! Truncated entries stay in it, so it is valid only up to the first index of the next database.
 //!
-//! The in-place layout has one open database, which `in_place` writes. Sealing it is the migration.
-//!
 //! Invariant: sled's recovery runs only on a copy of a database that was synced as a whole.
 
 use std::{collections::BTreeMap, io, ops::Range, sync::Arc};
@@ -16,7 +14,7 @@ use parking_lot::Mutex;
 
 use super::block_key;
 use crate::{
-    disk::{Batch, Database, Directory, Space, log_first, log_name},
+    disk::{Database, Directory, Space, log_first, log_name},
     fragment,
 };
 
@@ -26,8 +24,7 @@ const PENDING_BLOCKS_MAX: usize = 64;
 const PENDING_BYTES_MAX: usize = 512 << 10;
 
 pub(crate) struct Databases {
-    /// `None` if the disk supports only the in-place layout.
-    directory: Option<Arc<dyn Directory>>,
+    pub(super) directory: Arc<dyn Directory>,
     pub(crate) space: Arc<Space>,
     open: Mutex<Option<Open>>,
     sealed: Mutex<BTreeMap<u64, Sealed>>,
@@ -45,28 +42,12 @@ struct Open {
 type Sealed = Arc<Mutex<Option<Arc<dyn Database>>>>;
 
 impl Databases {
-    /// Wraps the single database of the in-place layout.
-    pub(crate) fn in_place(directory: Option<Arc<dyn Directory>>, log: Arc<dyn Database>) -> Self {
-        let open = Open { first: 0, database: Some(log), pending: Vec::new() };
-        let space = directory.as_ref().map(|it| it.space()).unwrap_or_default();
-        Self { directory, space, open: Mutex::new(Some(open)), sealed: Mutex::default() }
-    }
-
     /// Lists the databases in a directory. The durability record determines which of them are
     /// valid.
     pub(crate) fn list(directory: Arc<dyn Directory>) -> io::Result<Self> {
         let firsts = directory.list("")?.into_iter().filter_map(|name| log_first(&name));
         let sealed = Mutex::new(firsts.map(|first| (first, Sealed::default())).collect());
-        Ok(Self {
-            space: directory.space(),
-            directory: Some(directory),
-            open: Mutex::default(),
-            sealed,
-        })
-    }
-
-    pub(super) fn directory(&self) -> io::Result<&Arc<dyn Directory>> {
-        self.directory.as_ref().ok_or_else(|| io::Error::other("the disk has no directory"))
+        Ok(Self { space: directory.space(), directory, open: Mutex::default(), sealed })
     }
 
     /// Returns the sealed databases that hold entries in `entries`, each as the range from its
@@ -112,15 +93,14 @@ impl Databases {
             .release_for_sled(open.pending.iter().map(|(_, block)| 2 * block.len() as u64).sum());
         let database = match &open.database {
             Some(database) => database.clone(),
-            None => open.database.insert(self.directory()?.create(&log_name(open.first))?).clone(),
+            None => open.database.insert(self.directory.create(&log_name(open.first))?).clone(),
         };
-        let (mut keys, mut values) = (Batch::default(), Batch::default());
+        let mut pieces = Vec::new();
         for (first, block) in &open.pending {
-            fragment::put_in(&mut values, &block_key(*first), block, fragment::SMALL_PIECE_BYTES)?;
+            pieces.extend(fragment::split(&block_key(*first), block)?);
         }
-        values.changes.iter().for_each(|(key, _)| keys.put(key.clone(), Bytes::new()));
-        keys.apply_singly(&*database)?;
-        values.apply_singly(&*database)?;
+        pieces.iter().try_for_each(|(key, _)| database.put(key, Bytes::new()))?;
+        pieces.into_iter().try_for_each(|(key, piece)| database.put(&key, piece))?;
         open.pending.clear();
         Ok(database)
     }
@@ -177,7 +157,7 @@ impl Databases {
         match &*copy {
             Some(copy) => Ok(copy.clone()),
             None => {
-                let opened = self.directory()?.open_copy(&log_name(first));
+                let opened = self.directory.open_copy(&log_name(first));
                 Ok(copy.insert(opened.map_err(io::Error::other)?).clone())
             }
         }
@@ -187,7 +167,7 @@ impl Databases {
     pub(super) fn discard_open(&self) -> io::Result<()> {
         let Some(open) = self.open.lock().take() else { return Ok(()) };
         open.database.iter().for_each(|database| database.close());
-        self.directory()?.remove(&[log_name(open.first)])
+        self.directory.remove(&[log_name(open.first)])
     }
 
     /// Closes every database. Idempotent.

@@ -28,16 +28,15 @@ use quorate_core::store::mutation::{Mutation, planted};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{
-    BLOCK_BYTES, InPlace,
+    BLOCK_BYTES,
     block::{self, BlockBuilder, ENTRY_BYTES, entry_bytes},
     shared::{BlockInfo, LogView, Op, Shared, complete},
 };
 use crate::{
-    durability::{DurabilityLog, Layout, Pointer},
+    durability::{DurabilityLog, Pointer},
     error::Fatal,
     executor::Executor,
     format::{FormatError, Position, VoteRecord},
-    layout::APPEND_ONLY_LEVEL,
     raft_types::{Entry, LogId},
     storage::SimulatedBarrier,
 };
@@ -48,8 +47,6 @@ pub(crate) struct Flusher {
     durability: DurabilityLog,
     executor: Executor,
     tail_bytes_max: usize,
-    /// `Some` while the log has the in-place layout.
-    in_place: Option<InPlace>,
     /// The last entry passed to the database, or the last purged entry if none follows it.
     last: Option<Position>,
     /// The chained hash after `last`.
@@ -74,7 +71,6 @@ impl Flusher {
     pub(crate) fn new(
         shared: Arc<Shared>,
         durability: DurabilityLog,
-        in_place: Option<InPlace>,
         executor: Executor,
         tail_bytes_max: usize,
     ) -> Self {
@@ -83,7 +79,6 @@ impl Flusher {
             shared,
             executor,
             tail_bytes_max,
-            in_place,
             last: record.last,
             chain: record.chain,
             vote: record.vote,
@@ -99,7 +94,7 @@ impl Flusher {
 
     /// Runs on the current thread until the log is closed.
     pub(crate) fn run(mut self) {
-        while let Some(ops) = self.shared.take_blocking(self.has_no_deferred_work()) {
+        while let Some(ops) = self.shared.take_blocking() {
             self.flush(ops);
         }
         self.end();
@@ -107,7 +102,7 @@ impl Flusher {
 
     /// Runs as a task until the log is closed. `barrier` is the simulated fsync latency.
     pub(crate) async fn run_task(mut self, barrier: SimulatedBarrier) {
-        while let Some(ops) = self.shared.take(self.has_no_deferred_work()).await {
+        while let Some(ops) = self.shared.take().await {
             let barrier = barrier.get();
             if barrier.is_zero() {
                 tokio::task::yield_now().await;
@@ -119,40 +114,22 @@ impl Flusher {
         self.end();
     }
 
-    fn has_no_deferred_work(&self) -> bool {
-        self.failed || self.in_place.as_ref().is_none_or(InPlace::has_no_deferred_work)
-    }
-
     /// Rotates the journal at shutdown, so that the next open has no journal to replay.
     fn end(&mut self) {
-        while !self.has_no_deferred_work() {
-            self.run_deferred_work();
-        }
-
         if !self.failed
-            && let Err(error) = self.save_committed(true).and_then(|()| self.rotate_journal())
+            && let Err(error) = self.rotate_journal()
         {
             tracing::warn!(%error, "cannot flush the log at shutdown; the journal (write-ahead log) has its entries");
         }
         self.join_remover();
     }
 
-    /// Makes `ops` durable and notifies their waiters, then does deferred work.
+    /// Makes `ops` durable and notifies their waiters. Only then writes to the open database.
     fn flush(&mut self, ops: Vec<Op>) {
-        if !ops.is_empty() {
-            self.commit_batch(ops);
-        }
-        if !self.failed {
-            self.run_deferred_work();
-        }
-    }
-
-    fn run_deferred_work(&mut self) {
-        let result = match &mut self.in_place {
-            Some(log) => log.run_deferred_work(),
-            None => self.shared.databases.write_if_due(),
-        };
-        if let Err(error) = result {
+        self.commit_batch(ops);
+        if !self.failed
+            && let Err(error) = self.shared.databases.write_if_due()
+        {
             self.failed = true;
             self.shared.fail(&Fatal(format!("storage failed: writing the log: {error}")));
         }
@@ -177,15 +154,14 @@ impl Flusher {
     }
 
     fn write_all(&mut self, ops: &[Op]) -> io::Result<()> {
-        self.migrate()?;
         let affordable = self.shared.databases.space.journal_bytes_max();
         self.durability.affordable_bytes = usize::try_from(affordable).unwrap_or(usize::MAX);
 
         for op in ops {
             match op {
-                Op::Append(entries, _) => self.append(entries)?,
+                Op::Append(entries, _) => self.append(entries),
                 Op::Vote(..) if planted(Mutation::ForgottenVote) => {}
-                Op::Vote(vote, _) => self.save_vote(VoteRecord::from(vote))?,
+                Op::Vote(vote, _) => self.save_vote(VoteRecord::from(vote)),
                 Op::Truncate(from) => self.truncate(*from)?,
                 Op::Purge(upto) => self.purge(*upto)?,
                 Op::Committed(committed) => self.committed = committed.map(Position::from),
@@ -195,46 +171,24 @@ impl Flusher {
             }
         }
 
-        self.write_open()?;
-        self.save_committed(false)?;
+        self.write_open();
         self.update_record();
         // The usual case: one frame in the journal makes the whole batch durable.
-        if self.in_place.as_ref().is_none_or(|log| !log.is_truncated()) {
-            if self.durability.write_frame(&self.unjournaled_blocks)? {
-                self.unjournaled_blocks.clear();
-                return Ok(());
-            }
-            self.shared.metrics.journal_full.fetch_add(1, Ordering::Relaxed);
+        if self.durability.write_frame(&self.unjournaled_blocks)? {
+            self.unjournaled_blocks.clear();
+            return Ok(());
         }
 
+        self.shared.metrics.journal_full.fetch_add(1, Ordering::Relaxed);
         self.rotate_journal()?;
         // Add a frame, so that this acknowledgement does not depend on a single slot.
         self.durability.write_frame(&[]).map(drop)
     }
 
-    /// Migrates from the in-place layout once no member can roll back to a release that needs it.
-    /// Its database becomes the first sealed one, so a single slot write switches the layout.
-    fn migrate(&mut self) -> io::Result<()> {
-        if self.in_place.is_some()
-            && self.shared.level() >= APPEND_ONLY_LEVEL
-            && self.shared.databases.directory().is_ok()
-        {
-            self.in_place = None;
-            self.durability.layout = Layout::AppendOnly;
-            self.rotate_journal()?;
-            self.remove_purged()?;
-            tracing::info!("the log has the append-only layout now");
-        }
-        Ok(())
-    }
-
     /// Makes everything so far durable in the databases, and records that in a slot.
     fn rotate_journal(&mut self) -> io::Result<()> {
-        self.write_open()?;
-        match &mut self.in_place {
-            Some(log) => log.sync()?,
-            None => self.shared.databases.seal()?,
-        }
+        self.write_open();
+        self.shared.databases.seal()?;
         self.update_record();
         self.unjournaled_blocks.clear();
         self.durability.rotate_journal()
@@ -252,17 +206,12 @@ impl Flusher {
         record.checkpoint = self.checkpoint;
     }
 
-    fn save_vote(&mut self, vote: VoteRecord) -> io::Result<()> {
-        self.write_open()?;
+    fn save_vote(&mut self, vote: VoteRecord) {
+        self.write_open();
         self.vote = Some(vote);
-        self.in_place.as_ref().map_or(Ok(()), |log| log.save_vote(vote))
     }
 
-    fn save_committed(&mut self, now: bool) -> io::Result<()> {
-        self.in_place.as_mut().map_or(Ok(()), |log| log.save_committed(self.committed, now))
-    }
-
-    fn append(&mut self, entries: &[Entry]) -> io::Result<()> {
+    fn append(&mut self, entries: &[Entry]) {
         for entry in entries {
             let position = Position::from(entry.log_id);
             if self.last.is_none() {
@@ -275,7 +224,7 @@ impl Flusher {
                 .as_ref()
                 .is_some_and(|open| open.len() + ENTRY_BYTES + entry_bytes(entry) > BLOCK_BYTES);
             if full {
-                self.write_open()?;
+                self.write_open();
             }
 
             let chain = self.chain;
@@ -283,26 +232,18 @@ impl Flusher {
             open.push(entry);
             self.last = Some(position);
         }
-        Ok(())
     }
 
     /// Finishes the open block and passes it to the database.
-    fn write_open(&mut self) -> io::Result<()> {
-        let Some(open) = self.open.take().filter(|open| !open.is_empty()) else { return Ok(()) };
+    fn write_open(&mut self) {
+        let Some(open) = self.open.take().filter(|open| !open.is_empty()) else { return };
         let block = open.finish();
-        let pieces = match &self.in_place {
-            Some(log) => log.put(&block, self.shared.level())?,
-            None => {
-                self.shared.databases.push(block.first, block.bytes.clone());
-                0
-            }
-        };
+        self.shared.databases.push(block.first, block.bytes.clone());
 
-        let info = BlockInfo { last: block.last, chain_before: self.chain, pieces };
+        let info = BlockInfo { last: block.last, chain_before: self.chain };
         self.change_view(|view| view.blocks.insert(block.first, info));
         self.chain = block.chain;
         self.unjournaled_blocks.push(block.bytes);
-        Ok(())
     }
 
     fn change_view<T>(&self, change: impl FnOnce(&mut LogView) -> T) -> T {
@@ -314,7 +255,7 @@ impl Flusher {
 
     /// Removes the entries at index `from` and later.
     fn truncate(&mut self, from: u64) -> io::Result<()> {
-        self.write_open()?;
+        self.write_open();
         if self.last.is_none_or(|last| last.index < from) {
             return Ok(());
         }
@@ -336,14 +277,10 @@ impl Flusher {
 
         // Record the new end before removing anything, so that a crash leaves no gap.
         self.rotate_journal()?;
-        let gone = self.change_view(|view| view.blocks.split_off(&from));
-        if let Some(log) = &mut self.in_place {
-            log.truncate(gone, shortened.as_mut())?;
-        } else {
-            // Remove them synchronously: the next database may reuse one of their names.
-            let databases = &self.shared.databases;
-            databases.directory()?.remove(&databases.retain(self.durability.record.entries()))?;
-        }
+        self.change_view(|view| view.blocks.split_off(&from));
+        // Remove the databases synchronously: the next one may reuse one of their names.
+        let databases = &self.shared.databases;
+        databases.directory.remove(&databases.retain(self.durability.record.entries()))?;
 
         if let Some((kept, info)) = shortened {
             self.shared.view().blocks.insert(kept.first, BlockInfo { last: kept.last, ..info });
@@ -365,7 +302,7 @@ impl Flusher {
     /// Purges the entries up to and including `upto`. Only whole blocks are removed; readers skip
     /// the rest.
     fn purge(&mut self, upto: LogId) -> io::Result<()> {
-        self.write_open()?;
+        self.write_open();
         let upto = Position::from(upto);
         let record = &mut self.durability.record;
         if record.purged.is_some_and(|purged| purged.index >= upto.index) {
@@ -387,21 +324,14 @@ impl Flusher {
 
         // Record the new start before removing anything, so that a crash leaves no gap.
         self.rotate_journal()?;
-        let gone = self.change_view(|view| {
-            let kept = view.blocks.split_off(&base);
-            std::mem::replace(&mut view.blocks, kept)
-        });
-        match &mut self.in_place {
-            Some(log) => log.purge(gone),
-            None => self.remove_purged()?,
-        }
-        Ok(())
+        self.change_view(|view| view.blocks = view.blocks.split_off(&base));
+        self.remove_purged()
     }
 
     /// Removes purged databases. After a crash, the next open removes any that remain.
     fn remove_purged(&mut self) -> io::Result<()> {
         let gone = self.shared.databases.retain(self.durability.record.entries());
-        let directory = self.shared.databases.directory()?.clone();
+        let directory = self.shared.databases.directory.clone();
         if self.executor == Executor::Tasks || gone.is_empty() {
             return directory.remove(&gone);
         }

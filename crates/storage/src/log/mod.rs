@@ -11,7 +11,6 @@
 //! - `tail`: the newest entries in memory
 //! - `shared`: the log as readers see it, and the queue to the flusher
 //! - `databases`: the sled databases that hold the blocks
-//! - `in_place`: the layout of the released versions
 //! - `flush`: writes the queue, with one fsync per batch
 //! - `reader`: reads entries for apply and replication
 //! - `recover`: reads the log at open, and checks it against the durability record
@@ -23,7 +22,6 @@
 mod block;
 mod databases;
 mod flush;
-mod in_place;
 mod reader;
 mod recover;
 mod shared;
@@ -44,14 +42,14 @@ pub(crate) use self::{
     block::entry_bytes,
     databases::Databases,
     flush::Flusher,
-    in_place::InPlace,
     recover::{Recovery, holds_log},
     shared::Shared,
 };
 use crate::raft_types::{Entry, LogId, TypeConfig, Vote};
 
-/// Maximum size of a block, unless a single entry is larger. Chosen to fit in one database value.
-const BLOCK_BYTES: usize = crate::fragment::SINGLE_BYTES;
+/// Maximum size of a block, unless a single entry is larger. With its length, it fills whole
+/// database values.
+const BLOCK_BYTES: usize = (64 << 10) - crate::fragment::LENGTH_BYTES;
 
 /// Maximum size of an entry. Requests and batches of them are far smaller.
 const ENTRY_BYTES_MAX: usize = 64 << 20;
@@ -59,8 +57,6 @@ const ENTRY_BYTES_MAX: usize = 64 << 20;
 /// Maximum bytes of entries queued for the disk. At the limit, `append` waits (backpressure).
 const QUEUE_BYTES_MAX: usize = 64 << 20;
 
-/// The key of the vote in the in-place layout.
-const VOTE_KEY: &[u8] = b"V";
 /// The key prefix of blocks.
 const BLOCK_PREFIX: u8 = b'b';
 

@@ -1,10 +1,9 @@
 //! Log recovery: reads the log at open, checks it against the durability record and the checkpoint,
 //! and replays the journal.
 //!
-//! The databases must hold exactly the entries that the last rotation recorded. Later blocks come
-//! from the journal. In the in-place layout the database may have them too: complete ones are kept,
-//! and torn ones are dropped. Anything that the newest record does not cover was never
-//! acknowledged.
+//! The databases must hold the entries that the last rotation recorded. Whatever follows those in
+//! a database is ignored, and later blocks come from the journal. Anything that the newest record
+//! does not cover was never acknowledged.
 //!
 //! A log that ends before the checkpoint is reset to begin after it. This follows a crash between
 //! installing a checkpoint and purging: the log's entries are either superseded or in the
@@ -18,7 +17,7 @@ use std::io;
 use bytes::Bytes;
 
 use super::{
-    BLOCK_PREFIX, Databases, InPlace, VOTE_KEY,
+    BLOCK_PREFIX, Databases,
     block::{self, Decoded},
     block_key,
     flush::initial_chain,
@@ -27,73 +26,55 @@ use super::{
 };
 use crate::{
     disk::{Database, log_name},
-    durability::{DurabilityLog, Record},
+    durability::{DurabilityLog, Pointer, Record},
     error::OpenError,
     format::{Position, VoteRecord},
     fragment::{self, Found},
     raft_types::LogId,
 };
 
+/// The key of the vote in the `log` database of the in-place layout.
+const VOTE_KEY: &[u8] = b"V";
+
 /// A verified log, and the changes to make before it is used.
 pub(crate) struct Recovery {
     view: LogView,
     /// The durability record to write.
     record: Record,
-    /// Blocks left behind by a purge or a crash: first index and piece count.
-    stale: Vec<(u64, u16)>,
     /// The blocks that only the journal has.
     missing: Vec<(u64, Bytes)>,
-    /// The vote, when only the journal has it.
-    vote: Option<VoteRecord>,
-    /// Blocks to delete after the record is written.
-    gone: Vec<(u64, u16)>,
 }
 
 impl Recovery {
-    /// Reads the log, and checks it against the record and against `covered`, the checkpoint's last
-    /// entry. Modifies nothing on disk.
+    /// Reads the log, and checks it against the record and against the checkpoint's last entry.
+    /// Modifies nothing on disk.
     ///
     /// # Errors
     /// Fails with [`OpenError`] if durable data is missing, corrupt or unreadable.
     pub(crate) fn read(
         databases: &Databases,
-        in_place: Option<&InPlace>,
         durability: &mut DurabilityLog,
-        covered: Option<Position>,
         tail_bytes_max: usize,
     ) -> Result<Self, OpenError> {
         let (slot_record, newest) = (durability.slot_record.clone(), durability.record.clone());
+        let covered = newest.checkpoint.and_then(|pointer| pointer.last);
         let mut log = Log::new(&slot_record, &newest, covered, tail_bytes_max);
-        let (found, committed) = match in_place {
-            Some(in_place) => {
-                log.scan(in_place.database(), u64::MAX)?;
-                (in_place.read_vote()?, in_place.read_committed()?)
-            }
-            None => {
-                for held in databases.holding(slot_record.entries()) {
-                    let copy = databases.directory()?.open_copy(&log_name(held.start))?;
-                    log.scan(&*copy, held.end)?;
-                }
-                (newest.vote, newest.committed)
-            }
-        };
+        for held in databases.holding(slot_record.entries()) {
+            let copy = databases.directory.open_copy(&log_name(held.start))?;
+            log.scan(&*copy, held.end)?;
+        }
         log.check_end(&slot_record)?;
-        check_vote(found, &slot_record)?;
-        let vote = found.max(newest.vote);
-        (log.is_torn, log.end) = (false, u64::MAX);
+        log.end = u64::MAX;
         for block in std::mem::take(&mut durability.blocks) {
             log.replay(block)?;
         }
         log.check_end(&newest)?;
 
-        let mut record = Record { committed, ..newest.clone() };
-        (record.vote, record.last, record.chain) = (vote, log.last, log.chain);
+        let mut record = Record { last: log.last, chain: log.chain, ..newest.clone() };
         (record.base, record.base_chain) =
             if log.view.blocks.is_empty() { (log.next, log.chain) } else { log.base };
         let joined = log.joined()?;
-        let Log { view, stale, missing, .. } = log;
-        let vote = vote.filter(|_| vote != found);
-        let mut this = Self { view, record, stale, missing, vote, gone: Vec::new() };
+        let mut this = Self { view: log.view, record, missing: log.missing };
         if let (Some(covered), false) = (covered, joined) {
             this.begin_after(covered);
         }
@@ -101,19 +82,24 @@ impl Recovery {
         Ok(this)
     }
 
+    /// Makes the new record point to a copy of the same checkpoint.
+    pub(crate) fn set_checkpoint(&mut self, pointer: Pointer) {
+        debug_assert_eq!(self.record.checkpoint.map(|old| old.last), Some(pointer.last));
+        self.record.checkpoint = Some(pointer);
+    }
+
     /// Removes the databases that no start reads: the one that was open, and those that were purged.
     pub(crate) fn remove_unread(
         databases: &Databases,
         durability: &DurabilityLog,
     ) -> io::Result<()> {
-        databases.directory()?.remove(&databases.retain(durability.slot_record.entries()))
+        databases.directory.remove(&databases.retain(durability.slot_record.entries()))
     }
 
     /// Resets the log to begin after `covered`.
     fn begin_after(&mut self, covered: Position) {
-        let blocks = std::mem::take(&mut self.view.blocks);
+        self.view.blocks.clear();
         self.missing.clear();
-        self.gone = blocks.into_iter().map(|(first, info)| (first, info.pieces)).collect();
         let record = &mut self.record;
         record.chain = initial_chain(covered);
         (record.base, record.base_chain) = (covered.index + 1, record.chain);
@@ -139,49 +125,24 @@ impl Recovery {
     pub(crate) fn apply(
         self,
         databases: &Databases,
-        in_place: Option<&InPlace>,
         durability: &mut DurabilityLog,
     ) -> io::Result<LogView> {
-        let Self { view, record, stale, missing, vote, gone } = self;
-        if let Some(log) = in_place {
-            log.repair(stale, &missing, vote)?;
-        } else {
-            Self::remove_unread(databases, durability)?;
-            let rebuilt = missing.into_iter().try_for_each(|(first, block)| {
-                databases.push(first, block);
-                databases.write_if_due()
-            });
-            if let Err(error) = rebuilt.and_then(|()| databases.seal()) {
-                return databases.discard_open().and(Err(error));
-            }
+        let Self { view, record, missing } = self;
+        Self::remove_unread(databases, durability)?;
+        let rebuilt = missing.into_iter().try_for_each(|(first, block)| {
+            databases.push(first, block);
+            databases.write_if_due()
+        });
+        if let Err(error) = rebuilt.and_then(|()| databases.seal()) {
+            return databases.discard_open().and(Err(error));
         }
+
         durability.record = record;
         durability.begin()?;
-        match in_place {
-            Some(log) => log.delete(gone)?,
-            None => {
-                Self::remove_unread(databases, durability)?;
-                databases.space.note_start();
-            }
-        }
+        Self::remove_unread(databases, durability)?;
+        databases.space.note_start();
         Ok(view)
     }
-}
-
-/// Checks that the vote found is at least as new as the recorded one.
-fn check_vote(found: Option<VoteRecord>, record: &Record) -> Result<(), OpenError> {
-    if found >= record.vote {
-        return Ok(());
-    }
-    let describe = |vote: Option<VoteRecord>| match vote {
-        Some(vote) => format!("a vote in term {} for member {}", vote.term, vote.voted_for),
-        None => "no vote".to_owned(),
-    };
-    Err(damaged(format!(
-        "the vote is missing: {} was recorded as durable, {} was found",
-        describe(record.vote),
-        describe(found)
-    )))
 }
 
 /// The log as read so far during recovery.
@@ -201,16 +162,10 @@ struct Log<'a> {
     chain: u64,
     /// The first index of the first block, and the chained hash before it.
     base: (u64, u64),
-    /// Whether the log's first index is known. If the record does not give it, the log never held
-    /// an acknowledged entry, and the first block found determines it.
-    begun: bool,
     tail_bytes_max: usize,
-    /// Set after a torn block, which no other block may follow.
-    is_torn: bool,
-    /// Entries at or after this index in the current database were truncated.
+    /// Entries at or after this index in the current database were truncated, or never recorded.
     end: u64,
     /// As in [`Recovery`].
-    stale: Vec<(u64, u16)>,
     missing: Vec<(u64, Bytes)>,
 }
 
@@ -233,11 +188,8 @@ impl<'a> Log<'a> {
             last: slot_record.purged,
             chain: first.base_chain,
             base: (first.base, first.base_chain),
-            begun: first.last.is_some(),
             tail_bytes_max,
-            is_torn: false,
             end: u64::MAX,
-            stale: Vec::new(),
             missing: Vec::new(),
         }
     }
@@ -252,50 +204,34 @@ impl<'a> Log<'a> {
             return Err(damaged("a log block has an invalid key".into()));
         };
         let first = u64::from_be_bytes(first);
-        if first >= self.end {
-            return Ok(());
-        }
-        if self.slot_record.last.is_some() && first < self.slot_record.base {
-            // Purged before the crash, but not yet deleted.
-            self.stale.push((first, found.pieces));
+        // Blocks before the base are purged.
+        if first >= self.end || first < self.slot_record.base {
             return Ok(());
         }
         let Some(bytes) = found.value else {
-            if self.recorded(first) {
-                return Err(damaged(format!("the log block of entry {first} is incomplete")));
-            }
-            self.is_torn = true;
-            self.stale.push((first, found.pieces));
-            return Ok(());
+            return Err(damaged(format!("the log block of entry {first} is incomplete")));
         };
         let decoded = block::decode(bytes)
             .map_err(|error| damaged(format!("the log block of entry {first}: {error}")))?;
         if decoded.first != first {
             return Err(self.gap(first));
         }
-        self.add(decoded, found.pieces)
+        self.add(decoded)
     }
 
-    /// Adds a block from the journal, unless the database already has it.
+    /// Adds a block from the journal.
     fn replay(&mut self, bytes: Bytes) -> Result<(), OpenError> {
         let decoded = block::decode(bytes.clone())
             .map_err(|error| damaged(format!("a log block in the journal: {error}")))?;
         let first = decoded.first;
-        if self.begun && self.base.0 <= first && first < self.next {
-            return Ok(());
-        }
-        self.add(decoded, fragment::pieces(bytes.len()))?;
+        self.add(decoded)?;
         self.missing.push((first, bytes));
         Ok(())
     }
 
-    fn add(&mut self, decoded: Decoded, pieces: u16) -> Result<(), OpenError> {
+    fn add(&mut self, decoded: Decoded) -> Result<(), OpenError> {
         let first = decoded.first;
-        if !self.begun {
-            self.begun = true;
-            (self.next, self.base.0) = (first, first);
-        }
-        if self.is_torn || first != self.next || decoded.chain_before != self.chain {
+        if first != self.next || decoded.chain_before != self.chain {
             return Err(self.gap(first));
         }
         let (chain_before, end) = (decoded.chain_before, self.end);
@@ -324,7 +260,7 @@ impl<'a> Log<'a> {
             }
             self.view.tail.push(entry);
         }
-        self.view.blocks.insert(first, BlockInfo { last: self.next - 1, chain_before, pieces });
+        self.view.blocks.insert(first, BlockInfo { last: self.next - 1, chain_before });
         self.view.tail.evict(self.next, self.tail_bytes_max);
         Ok(())
     }
@@ -353,11 +289,6 @@ impl<'a> Log<'a> {
             None if self.next <= covered.index => Ok(false),
             None => Err(self.gap(self.next)),
         }
-    }
-
-    /// Returns whether the databases must hold the entry at `index`.
-    fn recorded(&self, index: u64) -> bool {
-        self.slot_record.last.is_some_and(|last| index <= last.index)
     }
 
     fn gap(&self, found: u64) -> OpenError {

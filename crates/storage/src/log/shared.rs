@@ -7,15 +7,11 @@
 use std::{
     collections::BTreeMap,
     io,
-    sync::{
-        Arc,
-        atomic::{AtomicU8, Ordering},
-    },
+    sync::{Arc, atomic::Ordering},
 };
 
 use openraft::storage::IOFlushed;
 use parking_lot::{Condvar, Mutex, MutexGuard};
-use quorate_core::Level;
 use tokio::{
     sync::{Notify, oneshot, watch},
     time::Instant,
@@ -60,9 +56,6 @@ pub(crate) struct BlockInfo {
     pub(crate) last: u64,
     /// The chained hash before its first entry.
     pub(crate) chain_before: u64,
-    /// Number of pieces in which it is stored. Only the in-place layout needs this, to delete the
-    /// block.
-    pub(crate) pieces: u16,
 }
 
 /// The log as readers see it.
@@ -147,8 +140,6 @@ pub(crate) struct Shared {
     wake_task: Notify,
     /// Notified when the flusher drains the queue.
     taken: Notify,
-    /// The cluster's active feature level.
-    level: AtomicU8,
     pub(crate) databases: Arc<Databases>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) read_errors: Arc<ReadErrors>,
@@ -167,7 +158,6 @@ impl Shared {
             wake_thread: Condvar::new(),
             wake_task: Notify::new(),
             taken: Notify::new(),
-            level: AtomicU8::new(Level::OLDEST.get()),
             databases,
             metrics,
             read_errors: Arc::default(),
@@ -177,16 +167,6 @@ impl Shared {
 
     pub(crate) fn view(&self) -> MutexGuard<'_, LogView> {
         self.view.lock()
-    }
-
-    /// Records the active feature level. The log stays readable by the releases that support this
-    /// level.
-    pub(crate) fn raise_level(&self, level: Level) {
-        self.level.fetch_max(level.get(), Ordering::Relaxed);
-    }
-
-    pub(super) fn level(&self) -> Level {
-        Level::new(self.level.load(Ordering::Relaxed))
     }
 
     /// Returns the number of sealed databases that hold entries after `index`.
@@ -289,27 +269,25 @@ impl Shared {
         wait(synced).await
     }
 
-    /// Drains the queue. If it is empty and `may_wait` is set, blocks until there is work. Returns
+    /// Drains the queue. If it is empty, blocks until there is work. Returns
     /// `None` once the log is closed and drained.
-    pub(crate) fn take_blocking(&self, may_wait: bool) -> Option<Vec<Op>> {
+    pub(crate) fn take_blocking(&self) -> Option<Vec<Op>> {
         let mut view = self.view.lock();
         loop {
             match self.take_now(&mut view) {
                 Taken::Ops(ops) => return Some(ops),
-                Taken::Nothing if may_wait => self.wake_thread.wait(&mut view),
-                Taken::Nothing => return Some(Vec::new()),
+                Taken::Nothing => self.wake_thread.wait(&mut view),
                 Taken::Closed => return None,
             }
         }
     }
 
     /// The async version of [`Self::take_blocking`].
-    pub(crate) async fn take(&self, may_wait: bool) -> Option<Vec<Op>> {
+    pub(crate) async fn take(&self) -> Option<Vec<Op>> {
         loop {
             match self.take_now(&mut self.view.lock()) {
                 Taken::Ops(ops) => return Some(ops),
-                Taken::Nothing if may_wait => {}
-                Taken::Nothing => return Some(Vec::new()),
+                Taken::Nothing => {}
                 Taken::Closed => return None,
             }
             self.wake_task.notified().await;

@@ -12,7 +12,7 @@ use quorate_storage::{
     Checkpoint, CheckpointError, Disk, Entry, Executor, MemoryDisk, Options, Proposal, Snapshot,
 };
 
-use crate::support::{Draw, Released, Store, entry, id, put, sled_disk, small};
+use crate::support::{Draw, Store, entry, id, put, sled_disk, small};
 
 pub(crate) fn memory() -> (MemoryDisk, Store) {
     let disk = MemoryDisk::new();
@@ -82,7 +82,7 @@ async fn a_disk_that_fails_while_a_checkpoint_comes_is_fatal() {
 
 /// The sizes of the checkpoint files.
 pub(crate) fn files(disk: &MemoryDisk) -> Vec<u64> {
-    let directory = disk.directory().unwrap().unwrap();
+    let directory = disk.directory().unwrap();
     let read = |name| directory.read(&format!("checkpoints/{name}"), None).unwrap().unwrap();
     directory.list("checkpoints").unwrap().into_iter().map(|name| read(name).len() as u64).collect()
 }
@@ -358,7 +358,7 @@ async fn a_missing_or_short_file_refuses_the_start_which_keeps_leftovers() {
     store.apply(1..60).await;
     store.checkpoint().await;
     store.storage.close().await;
-    let directory = disk.directory().unwrap().unwrap();
+    let directory = disk.directory().unwrap();
     let names = directory.list("checkpoints").unwrap();
     directory.write("checkpoints/7.blocks.new", &[Bytes::from_static(b"left")]).unwrap();
     let refused = || {
@@ -460,13 +460,7 @@ async fn a_checkpoint_of_another_cluster_is_not_installed() {
 async fn large_records_stay_within_sleds_file() {
     let dir = tempfile::tempdir().unwrap();
     let options = Options::default();
-    let open = || {
-        Store::open_with(
-            Arc::new(Released(sled_disk(dir.path()))),
-            options.clone(),
-            Executor::Threads,
-        )
-    };
+    let open = || Store::open_with(sled_disk(dir.path()), options.clone(), Executor::Threads);
     let mut store = open().unwrap();
     for index in 1..80 {
         let payload = put(format!("large-{:03}", index % 30), vec![7; 200_000]);
@@ -484,8 +478,8 @@ async fn large_records_stay_within_sleds_file() {
     store.apply(61..81).await;
     let hash = store.published.load().state.hash();
     store.storage.close().await;
-    for name in ["log", "state"] {
-        let blobs = std::fs::read_dir(dir.path().join(name).join("blobs")).unwrap().count();
+    for name in crate::files::logs(dir.path()) {
+        let blobs = std::fs::read_dir(dir.path().join(&name).join("blobs")).unwrap().count();
         assert_eq!(blobs, 0, "{name} has blobs");
     }
     let mut store = open().unwrap();

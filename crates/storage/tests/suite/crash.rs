@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use quorate_storage::{Disk, Executor, MemoryDisk, Options};
+use quorate_storage::{Executor, MemoryDisk, Options};
 
 use crate::{
     model::{Ends, Model, work},
-    support::{Draw, Released, Store, small},
+    old_layouts::{OLD_LAYOUTS, rewrite},
+    support::{Draw, Store, small},
 };
 
 /// First sizes of the journal.
@@ -29,14 +30,8 @@ async fn lives(seed: u64, lives: u64, tally: &mut Tally) {
     let disk = MemoryDisk::new();
     let mut model = Model::default();
     let journal_bytes = JOURNALS[usize::try_from(seed).unwrap() % JOURNALS.len()];
-    // Every third store spends its first lives in the in-place layout.
-    let open = |life: u64| {
-        let mut disk: Arc<dyn Disk> = Arc::new(disk.clone());
-        if seed % 3 == 2 && life < lives / 2 {
-            disk = Arc::new(Released(disk));
-        }
-        Store::open_with(disk, Options { journal_bytes, ..small() }, Executor::Tasks)
-    };
+    let options = Options { journal_bytes, ..small() };
+    let open = || Store::open_with(Arc::new(disk.clone()), options.clone(), Executor::Tasks);
     for life in 0..lives {
         // Opening may meet the power cut as well.
         let most = match draw.below(9) {
@@ -45,7 +40,7 @@ async fn lives(seed: u64, lives: u64, tally: &mut Tally) {
             _ => 160,
         };
         disk.fail_after(draw.below(most));
-        let mut store = match open(life) {
+        let mut store = match open() {
             Ok(store) => store,
             Err(quorate_storage::OpenError::Io(_)) => {
                 disk.crash(draw.below(u64::MAX));
@@ -62,8 +57,13 @@ async fn lives(seed: u64, lives: u64, tally: &mut Tally) {
             tally.torn += u64::from(disk.tears_frame());
         }
         disk.crash(draw.below(u64::MAX));
+        // Every third store is found as an older release would have left it.
+        if seed % 3 == 2 {
+            let layout = OLD_LAYOUTS[usize::from(life % 4 == 3)];
+            rewrite(Arc::new(disk.clone()), Executor::Tasks, layout).await;
+        }
     }
-    let mut store = open(lives).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+    let mut store = open().unwrap_or_else(|error| panic!("seed {seed}: {error}"));
     model.check(&mut store).await;
     tally.entries += model.entries;
 }
@@ -84,7 +84,7 @@ fn acknowledged_entries_survive_power_cuts() {
     for seed in seeds.clone() {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         let done = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-            runtime.block_on(lives(seed, 8, &mut tally));
+            runtime.block_on(lives(seed, 12, &mut tally));
         }));
         done.unwrap_or_else(|_| {
             panic!("the failure above is of seed {seed}: QUORATE_SEEDS={seed}..{}", seed + 1)

@@ -9,7 +9,8 @@ use quorate_storage::{Executor, MemoryDisk, OpenError, Options, Storage, Vote, d
 
 use crate::{
     files::{change, copy, files, hashes, logs, names, remove, used},
-    support::{Draw, IDENTITY, Released, Store, id, sled_disk, small},
+    old_layouts::{OldLayout, rewrite},
+    support::{Draw, IDENTITY, Store, id, sled_disk, small},
 };
 
 /// What a store holds, all of it acknowledged.
@@ -60,13 +61,14 @@ async fn verdict(dir: &Path, content: &Content) -> Option<String> {
 /// A filled store of each layout in a directory, closed.
 async fn originals() -> Vec<(tempfile::TempDir, Content)> {
     let mut originals = Vec::new();
-    for is_released in [false, true] {
+    for is_in_place in [false, true] {
         let dir = tempfile::tempdir().unwrap();
-        let disk = sled_disk(dir.path());
-        let mut store =
-            Store::open(if is_released { Arc::new(Released(disk)) } else { disk }).unwrap();
+        let mut store = Store::open(sled_disk(dir.path())).unwrap();
         let content = fill(&mut store).await;
         store.storage.close().await;
+        if is_in_place {
+            rewrite(sled_disk(dir.path()), Executor::Threads, OldLayout::InPlace).await;
+        }
         originals.push((dir, content));
     }
     originals

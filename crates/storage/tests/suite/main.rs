@@ -6,13 +6,13 @@
 mod ahead;
 mod backup;
 mod checkpoint;
-mod checkpoint_migration;
+mod conversion;
 mod crash;
 mod damage;
 mod files;
 mod kill;
-mod migration;
 mod model;
+mod old_layouts;
 mod power;
 mod refusal;
 mod reopen;

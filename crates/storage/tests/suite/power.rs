@@ -1,4 +1,5 @@
 //! A power cut on a real file system: ext4 on a loop device, shut down while a process writes.
+//! The same file system also serves to convert a store on a full disk.
 //!
 //! Needs root, loop devices, `mkfs.ext4` and `python3` (for the ioctl).
 //! `QUORATE_POWER_CUTS` sets how many cuts there are.
@@ -7,16 +8,18 @@ use std::{
     io::{Read, Write},
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use openraft::storage::RaftLogStorage;
-use quorate_storage::{Executor, Options, Vote};
+use quorate_storage::{Executor, OpenError, Options, Vote};
 
 use crate::{
+    conversion::old_directory,
+    files::hashes,
     kill::{LARGER_JOURNAL, SMALL_JOURNAL, Worker},
-    migration,
-    model::{Ends, Event, Model, Op},
+    model::{Ends, Model},
+    old_layouts::OldLayout,
     support::{Draw, LARGE_TERM, RAISE, Store, sled_disk, small},
 };
 
@@ -111,9 +114,9 @@ impl Drop for Volume {
     }
 }
 
-/// The journal sizes of a store with values of 1 MB, and of one that is cut while it migrates.
+/// The journal sizes of a store with values of 1 MB, and of one that is cut during its conversion.
 const LARGE_VALUES: usize = 256 << 10;
-const MIGRATING: usize = 1 << 20;
+const CONVERTING: usize = 1 << 20;
 
 async fn begin_with_large_values(data: &Path) {
     let options = Options { journal_bytes: LARGE_VALUES, ..small() };
@@ -122,19 +125,53 @@ async fn begin_with_large_values(data: &Path) {
     store.storage.close().await;
 }
 
-/// A worker on a new store of the in-place layout, at about the migration of its log or of its checkpoint.
-async fn migrating(data: &Path, draw: &mut Draw, model: &mut Model) -> Worker {
+/// A worker that converts a new store of the in-place layout, at a drawn step of that or just after it.
+async fn converting(data: &Path, draw: &mut Draw, model: &mut Model) -> Worker {
     if data.exists() {
         std::fs::remove_dir_all(data).unwrap();
     }
-    *model = migration::released(sled_disk(data), Executor::Threads, RAISE).await;
-    let mut worker = Worker::start(data, migration::SEED, MIGRATING);
-    let at_once = draw.below(2) == 0;
-    worker.follow_until(model, |event| {
-        at_once || matches!(event, Event::Submitted(Op::Checkpoint { .. }))
-    });
-    std::thread::sleep(Duration::from_micros(draw.below(10_000)));
+    *model = old_directory(data, OldLayout::InPlace, RAISE).await;
+    let mut worker = Worker::start(data, draw.below(1_000), CONVERTING);
+    let deadline = Instant::now() + Duration::from_secs(100);
+    while !data.join("checkpoints").exists() {
+        assert!(Instant::now() < deadline, "the conversion does not begin");
+        std::thread::sleep(Duration::from_micros(200));
+    }
+    match draw.below(3) {
+        0 => {}
+        1 => std::thread::sleep(Duration::from_micros(draw.below(100_000))),
+        _ => worker.follow(1, model),
+    }
     worker
+}
+
+/// Fills the volume, and frees it step by step until a store of the in-place layout can start.
+async fn convert_on_a_full_disk(mount: &Path) {
+    let data = mount.join("full");
+    let mut model = old_directory(&data, OldLayout::InPlace, RAISE).await;
+    let databases = || ["log", "state"].map(|name| hashes(&data.join(name)));
+    let before = databases();
+    let filler = std::fs::File::create(mount.join("filler")).unwrap();
+    let free = quorate_platform::disk_space(mount).unwrap().writable_bytes;
+    quorate_platform::allocate(&filler, free - (1 << 20)).unwrap();
+
+    let mut refusals = 0;
+    let mut store = loop {
+        match Store::open(sled_disk(&data)) {
+            Ok(store) => break store,
+            Err(OpenError::Io(error)) => assert!(refusals < 50, "{error}"),
+            Err(error) => panic!("a full disk is taken for something else: {error}"),
+        }
+        refusals += 1;
+        assert_eq!(databases(), before);
+        filler.set_len(filler.metadata().unwrap().len() - (2 << 20)).unwrap();
+        filler.sync_all().unwrap();
+    };
+    assert!(refusals > 0 && !data.join("state").exists(), "{refusals} refusals");
+    model.check(&mut store).await;
+    store.storage.close().await;
+    filler.set_len(0).unwrap();
+    filler.sync_all().unwrap();
 }
 
 /// Runs in a mount namespace of its own: whoever copied the mounts of this one would keep the file
@@ -148,16 +185,17 @@ async fn cuts() {
         Ok(volume) => volume,
         Err(why) => return quorate_skip::platform(format!("cannot mount a loop device: {why}")),
     };
+    convert_on_a_full_disk(&volume.mount).await;
     let mut stores =
-        [SMALL_JOURNAL, LARGER_JOURNAL, LARGE_VALUES, MIGRATING].map(|it| (it, Model::default()));
+        [SMALL_JOURNAL, LARGER_JOURNAL, LARGE_VALUES, CONVERTING].map(|it| (it, Model::default()));
     begin_with_large_values(&volume.mount.join(LARGE_VALUES.to_string())).await;
-    let (mut draw, mut ends, mut entries, mut in_migration) = (Draw(2), Ends::default(), 0, 0);
+    let (mut draw, mut ends, mut entries, mut in_conversion) = (Draw(2), Ends::default(), 0, 0);
     for cut in 0..cuts {
         let (journal_bytes, model) = &mut stores[usize::try_from(cut % 4).unwrap()];
         let data = volume.mount.join(journal_bytes.to_string());
         let switch = volume.switch().unwrap();
-        let worker = if *journal_bytes == MIGRATING {
-            migrating(&data, &mut draw, model).await
+        let worker = if *journal_bytes == CONVERTING {
+            converting(&data, &mut draw, model).await
         } else {
             let mut worker = Worker::start(&data, cut, *journal_bytes);
             worker.follow_to_moment(&mut draw, model);
@@ -168,7 +206,7 @@ async fn cuts() {
         ends.count(model);
         volume.unmount().unwrap();
         volume.mount().unwrap();
-        in_migration += u64::from(data.join("state").exists());
+        in_conversion += u64::from(data.join("state").exists());
         let mut store = Store::open(sled_disk(&data)).unwrap_or_else(|error| {
             panic!("cut {cut}: {error}");
         });
@@ -177,14 +215,14 @@ async fn cuts() {
         entries += std::mem::take(&mut model.entries);
     }
     println!(
-        "\npower cuts {ends}, {in_migration} before a migration was done, {entries} acknowledged entries"
+        "\npower cuts {ends}, {in_conversion} before a conversion was done, {entries} acknowledged entries"
     );
     assert!(entries > 100 * cuts, "{entries} entries are too few");
     if cuts >= 20 {
         let kinds = [ends.after_full, ends.after_checkpoint, ends.after_purge];
         assert!(kinds.iter().all(|&count| count >= cuts / 10), "too few of one kind");
         assert!(ends.in_checkpoint + ends.in_purge > 0, "none in between");
-        assert!(in_migration > 0, "none during a migration");
+        assert!(in_conversion > 0, "none during a conversion");
     }
 }
 

@@ -4,30 +4,24 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
-use openraft::storage::RaftLogStorage;
+use openraft::{EntryPayload, storage::RaftLogStorage};
 use quorate_core::MemberId;
 use quorate_storage::{
-    Disk, Executor, MemberAddress, MemoryDisk, OpenError, Options, RestoreError, Vote,
-    disk::{Batch, Slot},
+    Disk, Executor, MemberAddress, MemoryDisk, OpenError, Options, RestoreError, Vote, disk::Slot,
     restore,
 };
 
 use crate::{
     kill::LARGER_JOURNAL,
     model::work,
+    old_layouts::{OldLayout, rewrite},
     reopen::identity,
-    support::{Draw, IDENTITY, Released, Store, small},
+    support::{Draw, IDENTITY, Store, id, small},
 };
 
 fn open(disk: &MemoryDisk) -> Result<Store, OpenError> {
     let options = Options { journal_bytes: LARGER_JOURNAL, ..small() };
     Store::open_with(Arc::new(disk.clone()), options, Executor::Tasks)
-}
-
-/// Opens a new disk in the in-place layout, which it then keeps.
-fn in_place(disk: &MemoryDisk) -> Store {
-    let disk = Arc::new(Released(Arc::new(disk.clone())));
-    Store::open_with(disk, small(), Executor::Tasks).unwrap()
 }
 
 /// Opens what must be refused as damaged.
@@ -56,7 +50,7 @@ struct Everything {
 
 impl Everything {
     fn of(disk: &MemoryDisk) -> Self {
-        let directory = disk.directory().unwrap().unwrap();
+        let directory = disk.directory().unwrap();
         let contents =
             |name: &str| disk.open(name).unwrap().scan(&[0], &[255], usize::MAX).unwrap();
         let names = directory.list("").unwrap().into_iter().filter(|it| disk.exists(it).unwrap());
@@ -134,54 +128,22 @@ fn blocks(disk: &MemoryDisk) -> Vec<Bytes> {
     found.into_iter().map(|(key, _)| key).collect()
 }
 
-fn delete(disk: &MemoryDisk, key: &Bytes) {
-    let log = disk.open("log").unwrap();
-    let mut batch = Batch::default();
-    batch.delete(key.to_vec());
-    log.apply(batch).unwrap();
-    log.sync().unwrap();
-}
-
-/// The database lost the beginning of a log that was never settled; the journal knows where it was.
 #[tokio::test]
-async fn a_log_without_its_beginning_is_refused() {
-    let disk = MemoryDisk::new();
-    let mut store = in_place(&disk);
-    store.append(1, 1..5).await;
-    store.append(1, 5..9).await;
-    store.append(1, 9..12).await;
-    let kept = blocks(&disk);
-    assert!(kept.len() > 2);
-    drop(store);
-    disk.open("log").unwrap().sync().unwrap();
-    disk.crash(1);
-    delete(&disk, &kept[0]);
-    let why = refused(&disk);
-    assert!(why.contains("log entries from 1 on are missing"), "{why}");
-}
-
-/// The same before the first frame was written: the chain tells that something came before.
-#[tokio::test]
-async fn a_log_without_its_beginning_and_without_a_frame_is_refused() {
-    let mut seen = 0;
-    for writes in 2..16 {
+async fn a_log_without_its_beginning_is_refused_in_either_layout() {
+    for is_in_place in [false, true] {
         let disk = MemoryDisk::new();
-        let mut store = in_place(&disk);
-        disk.fail_after(writes);
-        let entries = (1..400).map(|index| crate::support::entry(1, index)).collect();
-        store.submit(entries).await.unwrap().await.unwrap_err();
-        drop(store);
-        // The draw decides how many of the batches are kept.
-        disk.crash(writes);
-        let kept = blocks(&disk);
-        // The last block may lack pieces, and is dropped then: one in between is whole.
-        if kept.iter().filter(|key| key.ends_with(&[0, 0])).count() > 2 {
-            delete(&disk, &kept[0]);
-            refused(&disk);
-            seen += 1;
+        let mut store = open(&disk).unwrap();
+        let first = quorate_storage::Entry { log_id: id(0, 0), payload: EntryPayload::Blank };
+        store.submit(vec![first]).await.unwrap().await.unwrap();
+        store.append(1, 1..9).await;
+        store.storage.close().await;
+        if is_in_place {
+            rewrite(Arc::new(disk.clone()), Executor::Tasks, OldLayout::InPlace).await;
         }
+        disk.lose_key("log", &blocks(&disk)[0]);
+        let why = refused(&disk);
+        assert!(why.contains("log entries from 0 on are missing"), "{why}");
     }
-    assert!(seen > 0, "no crash left three blocks");
 }
 
 /// A restore that was left half way is refused when it is started, as often as it is tried.
@@ -223,14 +185,14 @@ fn damage(disk: &MemoryDisk, draw: &mut Draw) {
         4 => drop(disk.flip("state", at(draw, 50_000), bit)),
         5 => disk.write_journal(at(draw, 8) * 4096, &[0; 4096]).unwrap(),
         _ if !disk.exists("log").unwrap() => {
-            let directory = disk.directory().unwrap().unwrap();
+            let directory = disk.directory().unwrap();
             let log = directory.list("").unwrap().into_iter().find(|name| name.starts_with("log"));
             directory.remove(log.as_slice()).unwrap();
         }
         _ => {
             let keys = blocks(disk);
             if !keys.is_empty() {
-                delete(disk, &keys[at(draw, keys.len() as u64)]);
+                disk.lose_key("log", &keys[at(draw, keys.len() as u64)]);
             }
         }
     }
@@ -244,9 +206,6 @@ fn a_refused_open_leaves_the_disk_as_it_was() {
     for seed in 0..150 {
         let mut draw = Draw(seed);
         let disk = MemoryDisk::new();
-        if seed % 2 == 0 {
-            runtime.block_on(async { in_place(&disk).storage.close().await });
-        }
         for _ in 0..3 {
             runtime.block_on(async {
                 disk.fail_after(40 + draw.below(160));
@@ -256,8 +215,11 @@ fn a_refused_open_leaves_the_disk_as_it_was() {
             });
             disk.crash(draw.below(u64::MAX));
         }
+        if seed % 2 == 0 {
+            runtime.block_on(rewrite(Arc::new(disk.clone()), Executor::Tasks, OldLayout::InPlace));
+        }
         // Half a checkpoint that a crash left behind.
-        let directory = disk.directory().unwrap().unwrap();
+        let directory = disk.directory().unwrap();
         directory.write("checkpoints/half.new", &["half".into()]).unwrap();
         damage(&disk, &mut draw);
         let before = Everything::of(&disk);

@@ -9,7 +9,10 @@ use quorate_storage::{
     Storage, Vote,
 };
 
-use crate::support::{IDENTITY, Released, Store, entry, id, sled_disk, small};
+use crate::{
+    old_layouts::{OldLayout, rewrite},
+    support::{IDENTITY, Store, entry, id, sled_disk, small},
+};
 
 pub(crate) fn identity() -> NodeIdentity {
     NodeIdentity {
@@ -52,9 +55,12 @@ async fn everything_comes_back() {
 #[tokio::test(flavor = "multi_thread")]
 async fn what_sled_did_not_finish_writing_is_no_damage() {
     let dir = tempfile::tempdir().unwrap();
-    let mut store = Store::open(Arc::new(Released(sled_disk(dir.path())))).unwrap();
+    let mut store = Store::open(sled_disk(dir.path())).unwrap();
     store.append(1, 1..40).await;
+    store.apply(1..20).await;
+    store.checkpoint().await;
     store.storage.close().await;
+    rewrite(sled_disk(dir.path()), Executor::Threads, OldLayout::InPlace).await;
     for (database, content) in [("log", &b""[..]), ("state", &b"begun, but no more"[..])] {
         let unfinished = dir.path().join(database).join("snap.FFFFFFFFFFFFFFF0.generating");
         std::fs::write(&unfinished, content).unwrap();
@@ -71,9 +77,8 @@ async fn what_sled_did_not_finish_writing_is_no_damage() {
 #[test]
 fn truncation_and_purge_cut_anywhere() {
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-    for (cut, is_released) in (1..=30).flat_map(|cut| [(cut, false), (cut, true)]) {
+    for (cut, is_in_place) in (1..=30).flat_map(|cut| [(cut, false), (cut, true)]) {
         let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
-        let disk = if is_released { Arc::new(Released(disk)) } else { disk };
         runtime.block_on(async {
             let open = || Store::open_with(disk.clone(), small(), Executor::Tasks).unwrap();
             let mut store = open();
@@ -86,6 +91,9 @@ fn truncation_and_purge_cut_anywhere() {
             let all = entries(&[(1, 1..cut), (2, cut..cut + 10)]);
             store.expect(&all).await;
             store.storage.close().await;
+            if is_in_place {
+                rewrite(disk.clone(), Executor::Tasks, OldLayout::InPlace).await;
+            }
             let mut store = open();
             store.expect(&all).await;
 
@@ -271,25 +279,4 @@ async fn a_gap_in_the_log_is_refused() {
     assert!(store.log.append([entry(1, 7)], IOFlushed::noop()).await.is_err());
     store.append(1, 5..6).await;
     store.expect(&entries(&[(1, 1..6)])).await;
-}
-
-/// Nothing collects garbage in the background, so writes must.
-#[test]
-fn the_space_of_deleted_values_is_used_again() {
-    let dir = tempfile::tempdir().unwrap();
-    let db = sled_disk(dir.path()).open("log").unwrap();
-    let change = |number: u32, value| {
-        let key = [&b"b"[..], &number.to_be_bytes()].concat();
-        db.apply(quorate_storage::disk::Batch { changes: vec![(key, value)] }).unwrap();
-    };
-    // 100 MiB, which sled writes three times. A few values stay, in each segment of the file.
-    for number in 100..3_300 {
-        change(number, Some(vec![1; 32 << 10].into()));
-        if number % 50 != 0 {
-            change(number - 100, None);
-        }
-    }
-    db.sync().unwrap();
-    let bytes = std::fs::metadata(dir.path().join("log/db")).unwrap().len();
-    assert!(bytes < 80 << 20, "{bytes} bytes for 5 MiB of values");
 }

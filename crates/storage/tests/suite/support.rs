@@ -12,9 +12,8 @@ use quorate_core::{
     Batch, ClusterId, Command, Identity, Key, Level, Operation, Record, RestoreEpoch, Transaction,
 };
 use quorate_storage::{
-    Checkpoints, Database, Disk, Entry, Executor, LogId, LogStore, OpenError, Options, Proposal,
-    Published, SimulatedBarrier, SledDisk, SledOptions, Snapshot, StateMachine, Storage,
-    TypeConfig, Vote, disk::Slot,
+    Checkpoints, Disk, Entry, Executor, LogId, LogStore, OpenError, Options, Proposal, Published,
+    SimulatedBarrier, SledDisk, SledOptions, Snapshot, StateMachine, Storage, TypeConfig, Vote,
 };
 
 pub(crate) const IDENTITY: Identity =
@@ -191,46 +190,5 @@ impl Draw {
         z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         (z ^ (z >> 31)) % bound
-    }
-}
-
-/// A disk with only the released methods, as a program may implement it. It keeps the in-place layout.
-pub(crate) struct Released(pub(crate) Arc<dyn Disk>);
-
-impl Disk for Released {
-    fn open(&self, name: &str) -> Result<Arc<dyn Database>, OpenError> {
-        self.0.open(name)
-    }
-
-    fn exists(&self, name: &str) -> io::Result<bool> {
-        self.0.exists(name)
-    }
-
-    fn read_slot(&self, slot: Slot) -> io::Result<Option<Bytes>> {
-        self.0.read_slot(slot)
-    }
-
-    fn write_slot(&self, slot: Slot, bytes: &[u8]) -> io::Result<()> {
-        self.0.write_slot(slot, bytes)
-    }
-
-    fn read_journal(&self) -> io::Result<Option<Bytes>> {
-        self.0.read_journal()
-    }
-
-    fn create_journal(&self, content: &[u8]) -> io::Result<()> {
-        self.0.create_journal(content)
-    }
-
-    fn write_journal(&self, offset: usize, bytes: &[u8]) -> io::Result<()> {
-        self.0.write_journal(offset, bytes)
-    }
-
-    fn read_file(&self, name: &str) -> io::Result<Option<Bytes>> {
-        self.0.read_file(name)
-    }
-
-    fn write_file(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
-        self.0.write_file(name, bytes)
     }
 }

@@ -13,7 +13,6 @@ use super::{
     transport::address,
     world::{MACHINES, World, draw},
 };
-use crate::disk::LifeDisk;
 
 /// What a new cluster is made from.
 pub(super) enum Source {
@@ -42,7 +41,8 @@ pub(super) async fn replace(
             (MemberId(1), restore::Source::of_backup(backup, None, &prober, options).await)
         }
         Source::Survivor => {
-            let contents = read_disk(mounted(&old), Executor::Tasks).await.unwrap().unwrap();
+            let contents =
+                read_disk(Arc::new(old.clone()), Executor::Tasks).await.unwrap().unwrap();
             former_epoch = contents.state.identity().restore_epoch;
             let checked = restore::Source::of_survivor((&contents, &old), &prober, options).await;
             (contents.identity.member_id, checked)
@@ -53,7 +53,7 @@ pub(super) async fn replace(
     let identity = Identity { cluster_id: ClusterId(draw() >> 11), restore_epoch };
     let address = MemberAddress { peer: address(machine), client: String::new() };
     let disk = MemoryDisk::new();
-    write_simulated(source, identity, (id, address), mounted(&disk)).await.unwrap();
+    write_simulated(source, identity, (id, address), Arc::new(disk.clone())).await.unwrap();
     world.replace_disk(machine, disk);
     Ok(identity.cluster_id)
 }
@@ -69,9 +69,4 @@ pub(super) async fn choose(
     let seeds = world.config(machine).seeds.clone().unwrap().addresses;
     let prober = Prober::new(Arc::new(transport), seeds).with_addresses(vec![address(machine)]);
     restore::choose(&prober, cluster, silent).await.map(drop).map_err(|refusal| refusal.reason)
-}
-
-/// The disk as a simulated coordinator uses it, which determines its layout.
-fn mounted(disk: &MemoryDisk) -> Arc<LifeDisk> {
-    Arc::new(LifeDisk::new(Arc::new(disk.clone())))
 }

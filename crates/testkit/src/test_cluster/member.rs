@@ -16,7 +16,7 @@ use quorate_control::coordinator::Coordinator;
 use quorate_core::MemberId;
 use quorate_node::{
     Environment, Node, StartError,
-    config::{Config, Listen, Listeners, Member, ReservedPort, Security, ServerConfig},
+    config::{Config, Listen, Listeners, Member, ReservedPort, Security},
 };
 use quorate_storage::check_unused;
 use tokio::{
@@ -41,7 +41,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(5);
 pub(super) enum Mode {
     /// On one thread, which can be paused, and behind links that can be cut.
     Faults,
-    /// On several threads, without links, and with the disk of production.
+    /// On several threads, and without links.
     Direct,
 }
 
@@ -150,23 +150,14 @@ impl Drop for Body {
 
 impl Life {
     /// Begins a life that reaches its peers by detours.
-    pub(super) fn begin(
-        server: ServerConfig,
-        mode: Mode,
-        detours: Detours,
-    ) -> io::Result<Beginning> {
-        let (id, data_dir) = (server.config.node.id, server.config.node.data_dir.clone());
-        let machine = Environment::of_machine(&server.config).map_err(io::Error::other)?;
+    pub(super) fn begin(server: Config, mode: Mode, detours: Detours) -> io::Result<Beginning> {
+        let (id, data_dir) = (server.node.id, server.node.data_dir.clone());
+        let machine = Environment::of_machine(&server).map_err(io::Error::other)?;
         let disk = LifeDisk::new(machine.disk);
         let own = Arc::new(disk.clone());
         let change = move |made: Environment| {
             let transport = Arc::new(Linked { transport: made.transport, detours });
-            // A wrapped disk has the in-place layout, and production the append-only one.
-            Environment {
-                disk: if mode == Mode::Direct { made.disk } else { own },
-                transport,
-                ..made
-            }
+            Environment { disk: own, transport, ..made }
         };
         let runtime = match mode {
             Mode::Faults => Builder::new_current_thread().enable_all().build()?,
@@ -273,14 +264,15 @@ impl Beginning {
 
 /// A life, from its start to its end.
 async fn live(
-    server: ServerConfig,
+    server: Config,
     change: impl FnOnce(Environment) -> Environment,
     mut orders: mpsc::UnboundedReceiver<Order>,
     tell: oneshot::Sender<Result<Arc<Node>, StartError>>,
 ) {
     let starting = async {
-        let listeners = Listeners::bind(&server.config.listen).await?;
-        Box::pin(Node::serve_in(server, listeners, change)).await
+        let listeners = Listeners::bind(&server.listen).await?;
+        let environment = change(Environment::of_machine(&server)?);
+        Box::pin(Node::start_in(server, listeners, environment)).await
     };
     let started = tokio::select! {
         biased;

@@ -15,7 +15,7 @@ use parking_lot::MutexGuard;
 
 use super::{Contents, DiskState, MemoryDisk};
 use crate::{
-    disk::{Database, Directory, Disk, closed},
+    disk::{Database, Directory, closed},
     error::OpenError,
 };
 
@@ -83,10 +83,13 @@ impl Directory for MemoryDirectory {
         if disk_state.databases.contains_key(name) {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
-        let contents = Contents { is_unordered: true, ..Contents::default() };
-        disk_state.databases.insert(name.to_owned(), contents);
+        disk_state.databases.insert(name.to_owned(), Contents::default());
         drop(disk_state);
         self.disk.open(name).map_err(io::Error::other)
+    }
+
+    fn sync(&self, name: &str) -> io::Result<()> {
+        self.open_copy(name).map_err(io::Error::other)?.sync()
     }
 
     /// Opens the database itself, since opening modifies nothing on this disk.
