@@ -18,7 +18,7 @@ pub(crate) enum Exit {
     Unavailable = 4,
     /// Whether the write was applied is not known.
     Unknown = 5,
-    /// A lock or a grant was lost while its command ran.
+    /// A lock or an allocation was lost while its command ran.
     LockLost = 6,
 }
 

@@ -106,7 +106,8 @@ class Run:
         return json.loads(file.read_text()) if file.exists() else {}
 
     def partitions(self):
-        return self.rows("partition", "list", "--network", self.name)
+        # The shard set may not exist yet, which `--network` would report as an error.
+        return [it for it in self.rows("partition", "list") if it["network"] == self.name]
 
     def rows(self, *arguments):
         command = [binary(), "--endpoints", self.endpoints, "--output", "json", "--timeout", f"{PATIENCE_S}s", *arguments]

@@ -53,7 +53,7 @@ const PROFILE: &str = "export QUORATE_PROFILE=";
 /// Who leads in the beginning: the member that forms the cluster, nearly always.
 const LEADS: &str = "1";
 /// What lines begin with that are shown only at the right moment.
-const FLEETING: [&str; 2] = ["no member leads", "waiting: "];
+const FLEETING: [&str; 2] = ["no coordinator leads", "waiting: "];
 /// Where documents keep configuration, data, and everything else.
 const FOLDERS: [&str; 3] = ["config/", DATA, "/tmp/"];
 const DATA: &str = "/var/lib/quorate";
@@ -275,7 +275,7 @@ impl Story {
         let words = shown.iter().map(|line| line.split_whitespace().collect::<Vec<_>>());
         let mut endpoints = Vec::new();
         for words in words {
-            if let ["member", id, endpoint, metrics, ..] = words[..] {
+            if let ["coordinator", id, endpoint, metrics, ..] = words[..] {
                 self.shown_as.push((endpoint.to_owned(), format!("{LOOPBACK}:710{id}")));
                 let usual = format!("http://{LOOPBACK}:730{id}/metrics");
                 self.shown_as.push((metrics.to_owned(), usual.clone()));
@@ -424,7 +424,7 @@ impl Story {
 
 fn leads(shown: &[String]) -> bool {
     shown.iter().any(|line| {
-        line.trim_start().starts_with(&format!("member {LEADS} ")) && line.ends_with(" leads")
+        line.trim_start().starts_with(&format!("coordinator {LEADS} ")) && line.ends_with(" leads")
     })
 }
 

@@ -3,11 +3,11 @@
 //! ```text
 //!   pid 4711, revision 7, epoch 0.7    any other number, but the same one wherever it is told again
 //!   token 7, or 7 in a column TOKEN    the same: it is a revision
-//!   grant gpus/7                       the same: its number is a revision
+//!   allocation gpus/7                  the same: its number is a revision
 //!   16 hex digits                      any others: a hash, an id
 //!   a line with such a hash            roles of members, and any numbers behind the first: a status;
 //!                                      its quota may not be known yet
-//!   member 3 leads, in term 2          any member, any term
+//!   coordinator 3 leads, in term 2     any coordinator, any term
 //!   the summary of a backup or restore any numbers of records and bytes
 //!   columns                            any width
 //!   ten digits that begin with 17, 18  any others: seconds since 1970
@@ -111,7 +111,7 @@ impl Names {
         if told_end != shown_end {
             return false;
         }
-        if let ("grant", Some(told), Some(shown)) =
+        if let ("allocation", Some(told), Some(shown)) =
             (before, told.split_once('/'), shown.split_once('/'))
         {
             return told.0 == shown.0 && self.name(Sort::Revision, told.1, shown.1);
@@ -275,7 +275,11 @@ mod tests {
         assert!(same(&mut names, told, other));
         assert!(!same(&mut names, told, &other.replace("7102", "7103")));
         assert!(!same(&mut names, told, &other.replace("leader", "unreachable")));
-        assert!(same(&mut names, "member 3 leads, in term 2", "member 2 leads, in term 5"));
+        assert!(same(
+            &mut names,
+            "coordinator 3 leads, in term 2",
+            "coordinator 2 leads, in term 5"
+        ));
         assert!(!same(&mut names, "1 partition", "2 partitions"));
         assert!(same(&mut names, "kept in 3.member-3-1764000000", "kept in 3.member-3-1800000000"));
         assert!(!same(

@@ -157,10 +157,28 @@ fn each_command_gets_a_higher_fencing_token() {
 }
 
 #[test]
-fn a_unit_that_looks_like_a_range_causes_a_warning() {
+fn a_unit_that_looks_like_a_range_is_rejected() {
     let cluster = Cluster::start();
-    let ran = cluster.run(&["pool", "create", "gpus", "--capacity", "gpu=[0..3]"]);
-    assert!(ran.code == Some(0) && ran.stderr.contains("0..3 is one unit of gpu"), "{ran:?}");
+    let create = |units| cluster.run(&["pool", "create", "gpus", "--capacity", units]);
+    create("gpu=[0..3]").fails(2, &["0..3 is not a valid unit of gpu", "[0,1,2,3]"]);
+    create("gpu=[0-3]").fails(2, &["0-3 is not a valid unit of gpu"]);
+    assert!(cluster.json(&["pool", "list"]).is_empty());
+
+    create("gpu=[a-0,a-1]").text(0);
+    cluster.run(&["pool", "set", "gpus", "--capacity", "gpu=[0-3]"]).fails(2, &["0-3"]);
+}
+
+#[test]
+fn listing_an_unknown_pool_or_network_fails_as_not_found() {
+    let cluster = Cluster::start();
+    for list in [
+        "allocation list --pool nothing",
+        "partition list --network nothing",
+        "partition holds --network nothing",
+        "connection list --network nothing",
+    ] {
+        cluster.run(&list.split(' ').collect::<Vec<_>>()).fails(3, &["nothing"]);
+    }
 }
 
 #[test]

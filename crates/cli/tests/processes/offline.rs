@@ -46,7 +46,7 @@ fn configuration_files_are_checked_without_a_cluster() {
     let ran = run(NOWHERE, &["config", "check"].into_iter().chain(files).collect::<Vec<_>>(), b"");
     let told = ran.text(0);
     assert_eq!(told.lines().count(), 3, "{told}");
-    assert!(told.contains("node2.toml: valid, for member 2 of cluster quorate"), "{told}");
+    assert!(told.contains("node2.toml: valid, for coordinator 2 of cluster quorate"), "{told}");
 
     let default = run(NOWHERE, &["config", "default"], b"");
     let dir = tempfile::tempdir().unwrap();

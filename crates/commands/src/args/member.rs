@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 
 use super::{Follow, values};
 
-/// What to do with members.
+/// What to do with coordinators.
 #[derive(Debug, Subcommand)]
 pub(crate) enum MemberCommand {
     /// List the coordinators of the cluster
@@ -83,7 +83,7 @@ pub(crate) struct Addresses {
     pub(crate) client: String,
 }
 
-/// Replaces a member.
+/// Replaces a coordinator.
 #[derive(Debug, Args)]
 pub(crate) struct Replace {
     /// Id of the coordinator to replace; it may be down
@@ -92,7 +92,7 @@ pub(crate) struct Replace {
     /// Id of the new coordinator; must never have been used [default: highest id ever used + 1]
     #[arg(value_name = "NEW", value_parser = member_id())]
     pub(crate) new: Option<u64>,
-    /// Addresses of the new member
+    /// Addresses of the new coordinator
     #[command(flatten)]
     pub(crate) addresses: Addresses,
     /// Remove the old coordinator even if too few of the remaining voters are reachable to form a
@@ -129,7 +129,7 @@ Examples:
 const TRANSFER_EXAMPLES: &str = "\
 Examples:
   quorate member transfer        to the most up-to-date follower
-  quorate member transfer 2      to member 2";
+  quorate member transfer 2      to coordinator 2";
 
 const ADD_EXAMPLES: &str = "\
 Start the new coordinator with a configuration file that has node.id = ID and, instead of

@@ -92,7 +92,7 @@ pub(crate) struct PoolSet {
     idle_timeout: Option<u64>,
 }
 
-/// Runs a command with a grant.
+/// Runs a command with an allocation.
 #[derive(Debug, Args)]
 #[command(
     after_help = RUN_EXAMPLES,
@@ -239,7 +239,7 @@ pub(crate) enum AllocationCommand {
         /// Allocation, such as batch/17
         #[arg(value_name = "ID", value_parser = allocation)]
         id: AllocationId,
-        /// Release the allocation only if it was granted in this epoch [default: the current grant]
+        /// Release the allocation only if it was granted in this epoch [default: its current epoch]
         #[arg(long, value_name = "EPOCH", value_parser = epoch)]
         epoch: Option<Epoch>,
     },

@@ -254,8 +254,8 @@ Examples:
 
 const LOST_EXAMPLES: &str = "\
 Considers what partitions need, what workers have, and the traffic between partitions. A partition
-is at risk if it would lose its last ready copy although its network has standbys, if no member of
-its anti-affinity group would be served, or if it has no group and would fit nowhere.
+is at risk if its network has standbys but neither its owner nor a ready standby would be left, if
+no partition of its anti-affinity group would be served, or if it has no group and fits nowhere.
 
 Examples:
   quorate worker what-if-lost w1

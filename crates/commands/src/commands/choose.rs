@@ -34,7 +34,7 @@ pub(super) async fn run(context: &Context, args: Choose) -> Result<()> {
         rejected_cluster_ids: chosen.rejected.iter().map(ToString::to_string).collect(),
     };
     let line = format!(
-        "cluster {} continues; the members of {} wait, and keep their data",
+        "cluster {} continues; the coordinators of {} wait, and keep their data",
         row.cluster_id,
         row.rejected_cluster_ids.join(" and ")
     );

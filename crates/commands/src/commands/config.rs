@@ -4,7 +4,7 @@ use std::{iter, path::Path};
 
 use anyhow::Result;
 use quorate_node::{
-    config::{ConfigError, ServerConfig},
+    config::{Config, ConfigError},
     internal::{open_certificates, why_unusable},
 };
 use quorate_tls::internal::Members;
@@ -48,12 +48,12 @@ pub(super) fn run(context: &Context, command: ConfigCommand) -> Result<()> {
 ///
 /// # Errors
 /// Fails with a usage [`Failure`] that names the file.
-pub(super) fn load(file: &Path) -> Result<ServerConfig, Failure> {
-    let server = ServerConfig::load(file).map_err(|error| match error {
+pub(super) fn load(file: &Path) -> Result<Config, Failure> {
+    let server = Config::load(file).map_err(|error| match error {
         ConfigError::Read { .. } => Failure::usage(error.to_string()),
         _ => Failure::usage(format!("{}: {error}", file.display())),
     })?;
-    for (check, action) in &server.health_actions {
+    for (check, action) in &server.health.actions {
         if let Some(why) = why_unusable(check, action) {
             return Err(Failure::usage(format!(
                 "{}: health.actions.{check}: {why}",
@@ -67,12 +67,12 @@ pub(super) fn load(file: &Path) -> Result<ServerConfig, Failure> {
 /// A file whose certificates were checked.
 struct Checked {
     name: String,
-    server: ServerConfig,
+    server: Config,
     members: Members,
 }
 
 /// Checks the certificates if they are on this machine, also against the files of the same cluster in `checked`.
-fn check_certificates(name: &str, server: &ServerConfig, checked: &mut Vec<Checked>) -> Result<()> {
+fn check_certificates(name: &str, server: &Config, checked: &mut Vec<Checked>) -> Result<()> {
     let Some(files) = server.security.files() else { return Ok(()) };
     let own = files.own.iter().flat_map(|(certificate, key)| [certificate, key]);
     if let Some(missing) = iter::once(&files.ca).chain(own).find(|file| !file.exists()) {
@@ -101,15 +101,15 @@ fn check_certificates(name: &str, server: &ServerConfig, checked: &mut Vec<Check
 }
 
 /// Whether two files are for different members of one cluster.
-fn are_peers(one: &ServerConfig, other: &ServerConfig) -> bool {
+fn are_peers(one: &Config, other: &Config) -> bool {
     let has_seeds = one.seeds.as_ref().is_some_and(|seeds| seeds.addresses.len() > 1);
-    (&one.config.cluster, &one.seeds) == (&other.config.cluster, &other.seeds)
-        && (has_seeds || one.config.node.id != other.config.node.id)
+    (&one.cluster, &one.seeds) == (&other.cluster, &other.seeds)
+        && (has_seeds || one.node.id != other.node.id)
 }
 
-fn check(context: &Context, file: &Path, checked: &mut Vec<Checked>) -> Result<ServerConfig> {
+fn check(context: &Context, file: &Path, checked: &mut Vec<Checked>) -> Result<Config> {
     let (name, server) = (file.display(), load(file)?);
-    let config = &server.config;
+    let config = &server;
     check_certificates(&name.to_string(), &server, checked)?;
     let (member, cluster) = (config.node.id, &config.cluster.name);
     let mut row = json!({
@@ -118,9 +118,12 @@ fn check(context: &Context, file: &Path, checked: &mut Vec<Checked>) -> Result<S
     let whom = match &server.seeds {
         Some(seeds) => {
             (row["member_id"], row["seeds"]) = (json!(null), json!(seeds.addresses));
-            format!("any member of cluster {cluster}, with seeds [{}]", seeds.addresses.join(", "))
+            format!(
+                "any coordinator of cluster {cluster}, with seeds [{}]",
+                seeds.addresses.join(", ")
+            )
         }
-        None => format!("member {member} of cluster {cluster}"),
+        None => format!("coordinator {member} of cluster {cluster}"),
     };
     let line = format!("{name}: valid, for {whom}");
     context.output.one(&line, &row)?;
@@ -128,8 +131,8 @@ fn check(context: &Context, file: &Path, checked: &mut Vec<Checked>) -> Result<S
 }
 
 /// Warns of seeds with the port for clients.
-fn warn_of_client_seeds(servers: &[(&Path, ServerConfig)]) {
-    let listens = || servers.iter().map(|(_, server)| &server.config.listen);
+fn warn_of_client_seeds(servers: &[(&Path, Config)]) {
+    let listens = || servers.iter().map(|(_, server)| &server.listen);
     let is_for_clients = |seed: &&String| {
         let port = seed.rsplit(':').next().and_then(|port| port.parse().ok());
         listens().any(|listen| Some(listen.client.port()) == port)
@@ -148,12 +151,12 @@ fn warn_of_client_seeds(servers: &[(&Path, ServerConfig)]) {
 
 /// Finds two files of one cluster with the same id. They may also be two versions of one member's file, so that is an error
 /// only if they listen at different addresses, or if there is one file for each initial member.
-fn check_ids(servers: &[(&Path, ServerConfig)]) -> Result<(), Failure> {
+fn check_ids(servers: &[(&Path, Config)]) -> Result<(), Failure> {
     for (index, (file, server)) in servers.iter().enumerate() {
-        let config = &server.config;
-        let is_of_cluster = |other: &ServerConfig| other.config.cluster == config.cluster;
+        let config = server;
+        let is_of_cluster = |other: &Config| other.cluster == config.cluster;
         let same = servers[..index].iter().find(|(other_file, other)| {
-            other_file != file && is_of_cluster(other) && other.config.node.id == config.node.id
+            other_file != file && is_of_cluster(other) && other.node.id == config.node.id
         });
         let Some((other_file, other)) = same.filter(|_| server.seeds.is_none()) else { continue };
 
@@ -164,8 +167,7 @@ fn check_ids(servers: &[(&Path, ServerConfig)]) -> Result<(), Failure> {
             config.node.id
         );
         let files = servers.iter().filter(|(_, other)| is_of_cluster(other)).count();
-        if other.config.listen.peer != config.listen.peer
-            || files == config.cluster.initial_members.len()
+        if other.listen.peer != config.listen.peer || files == config.cluster.initial_members.len()
         {
             return Err(Failure::usage(message).hint("give each coordinator its own id"));
         }

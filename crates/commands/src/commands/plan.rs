@@ -1,11 +1,11 @@
 //! Read-only commands that show plans and explain the current partitioning and placement.
 
 use anyhow::Result;
-use quorate_client::{Code, Consistency, FoundPartition, internal::preview_loss};
+use quorate_client::{Consistency, FoundPartition, internal::preview_loss};
 use quorate_core::{ApplyOutcome, Filter, Name, PartitionId, PartitionState};
 use serde_json::json;
 
-use super::{Context, decisions, network, policies::hold_rows, unlimited, views};
+use super::{Context, decisions, network, policies::hold_rows, unlimited};
 use crate::{
     args::{NetworkGraph, NetworkPlan},
     failure::Failure,
@@ -27,7 +27,7 @@ pub(super) async fn plan_network(context: &Context, args: NetworkPlan) -> Result
     let workers = args.workers.map(|file| network::read_workers(&file)).transpose()?;
     let supposed = workers.clone().unwrap_or_default();
     let client = context.client()?;
-    let call = client.plan_definition(&name, definition.clone(), supposed).or_in_steps();
+    let call = client.plan_definition(&name, definition.clone(), supposed);
     let planned = call.await.map_err(|error| context.explain(&error))?.value;
     match workers {
         Some(workers) => {
@@ -136,8 +136,8 @@ pub(super) async fn explain_partition(
     let filter = Filter { partition: Some(id.clone()), ..Filter::default() };
     let decisions = decisions::recent(context, &client, filter).await?;
     let holds = hold_rows(context, client.holds_of(id).await)?;
-    let routes = views::or_empty(client.list_routes(None).of_partition(id).await);
-    let routes = routes.map_err(|error| context.explain(&error))?;
+    let routes = client.list_routes(None).of_partition(id).await;
+    let routes = routes.map_err(|error| context.explain(&error))?.value;
     let reported = Reported::new(routes.first());
     if context.output.is_json() {
         let mut value = explanation_json(&explained);
@@ -153,12 +153,7 @@ pub(super) async fn explain_partition(
 /// Runs `worker what-if-lost`: shows the plan for the loss of workers. With `check`, a partition at risk is an error.
 pub(super) async fn what_if_lost(context: &Context, names: Vec<Name>, check: bool) -> Result<()> {
     let client = context.client()?;
-    let previewed = match (preview_loss(&client, names.clone()).await, names.as_slice()) {
-        (Err(error), [name]) if error.code() == Code::Unimplemented && !check => {
-            client.what_if_lost(name).await.map(|it| (it.value, Vec::new()))
-        }
-        (previewed, _) => previewed,
-    };
+    let previewed = preview_loss(&client, names).await;
     let (plan, risks) = previewed.map_err(|error| context.explain(&error))?;
     if context.output.is_json() {
         let (mut value, rows) = (

@@ -2,14 +2,17 @@
 
 use anyhow::Result;
 use quorate_client::{Code, Error, Response, internal, registry::policies::Hold};
-use quorate_core::{Name, PartitionId};
+use quorate_core::{Key, KeyRange, Name, PartitionId};
 use serde_json::json;
 
 use super::Context;
-use crate::output::{
-    note,
-    policies::{CordonRow, HoldRow},
-    text,
+use crate::{
+    failure::Failure,
+    output::{
+        note,
+        policies::{CordonRow, HoldRow},
+        text,
+    },
 };
 
 pub(super) async fn cordon(context: &Context, name: &Name) -> Result<()> {
@@ -65,21 +68,27 @@ pub(super) async fn resize(context: &Context, set: &Name, count: u32) -> Result<
 }
 
 pub(super) async fn holds(context: &Context, network: Option<&Name>) -> Result<()> {
-    let holds =
-        context.client()?.list_holds(network).await.map_err(|error| context.explain(&error))?.value;
+    let client = context.client()?;
+    let holds = client.list_holds(network).await.map_err(|error| context.explain(&error))?.value;
+    if holds.is_empty()
+        && let Some(network) = network
+    {
+        let record = client.count(KeyRange::Single(Key::network(network))).await;
+        if record.map_err(|error| context.explain(&error))?.value == 0 {
+            return Err(Failure::not_found(format!("no network {network}")).into());
+        }
+    }
     context.output.rows(&holds.iter().map(HoldRow::from).collect::<Vec<_>>())
 }
 
-/// Returns the answer to a read that only adds to another command's output. It is empty if the cluster is too old for it,
-/// or the caller may not see it.
+/// Returns the answer to a read that only adds to another command's output. It is empty if the caller may not see it.
 pub(super) fn if_available<T: Default>(
     context: &Context,
     answer: Result<Response<T>, Error>,
 ) -> Result<T> {
-    use Code::{PermissionDenied, Unimplemented};
     match answer {
         Ok(answer) => Ok(answer.value),
-        Err(error) if matches!(error.code(), Unimplemented | PermissionDenied) => Ok(T::default()),
+        Err(error) if error.code() == Code::PermissionDenied => Ok(T::default()),
         Err(error) => Err(context.explain(&error)),
     }
 }

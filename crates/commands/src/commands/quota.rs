@@ -38,11 +38,7 @@ async fn show(context: &Context) -> Result<()> {
 }
 
 async fn list(context: &Context) -> Result<Vec<QuotaRow>> {
-    let quotas = context
-        .client()?
-        .list_quotas()
-        .await
-        .map_err(|error| context.explain_new(&error, "quotas", 8))?;
+    let quotas = context.client()?.list_quotas().await.map_err(|error| context.explain(&error))?;
     Ok(quotas.value.into_iter().map(QuotaRow::from).collect())
 }
 
@@ -57,12 +53,12 @@ async fn reset(context: &Context, prefix: &str) -> Result<()> {
 /// Changes a quota, and shows the result.
 async fn set(context: &Context, prefix: &str, bytes_max: Option<NonZeroU64>) -> Result<()> {
     let call = context.client()?.set_quota(prefix, bytes_max);
-    call.await.map_err(|error| context.explain_new(&error, "quotas", 8))?;
+    call.await.map_err(|error| context.explain(&error))?;
     match list(context).await?.into_iter().find(|row| row.prefix == prefix) {
         Some(row) => {
             if let Some(shortfall) = row.shortfall() {
                 note(&format!(
-                    "warning: this quota is above what the members can hold: {shortfall}. Beyond their \
+                    "warning: this quota is above what the coordinators can hold: {shortfall}. Beyond their \
                      memory, coordinators can be killed; beyond their disks, writes that add data fail"
                 ));
             }

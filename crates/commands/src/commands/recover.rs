@@ -8,7 +8,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
-use quorate_node::config::ServerConfig;
+use quorate_node::config::Config;
 use quorate_replica::{
     rejoin,
     restore::internal::{Numbering, Options, Prober, Survivor, SurvivorError},
@@ -36,7 +36,7 @@ struct RecoveredRow {
 /// Runs all checks, asks for confirmation, and replaces the data.
 pub(super) async fn run(context: &Context, args: Recover) -> Result<()> {
     let server = configuration(&args)?;
-    let config = server.as_ref().map(|server| &server.config);
+    let config = server.as_ref();
     let dir = config.map(|config| &config.node.data_dir).or(args.data_dir.as_ref());
     let dir = &absolute(dir.expect("the parser requires --config or --data-dir"));
     let survivor = open(dir).await?;
@@ -51,7 +51,7 @@ pub(super) async fn run(context: &Context, args: Recover) -> Result<()> {
     source.warnings.iter().for_each(|it| output::note(&format!("warning: {it}")));
     if let Some(removal) = survivor.removal() {
         output::note(&format!(
-            "warning: this member was removed, so its data may be old: {removal}"
+            "warning: this coordinator was removed, so its data may be old: {removal}"
         ));
     }
     if !args.yes {
@@ -71,30 +71,30 @@ pub(super) async fn run(context: &Context, args: Recover) -> Result<()> {
 
 /// Loads the configuration that the coordinator would start with. Returns `None` without
 /// `--config`.
-fn configuration(args: &Recover) -> Result<Option<ServerConfig>, Failure> {
+fn configuration(args: &Recover) -> Result<Option<Config>, Failure> {
     let Some(file) = &args.config else { return Ok(None) };
     let usage = |error| Failure::usage(format!("{}: {error}", file.display()));
     let mut server = load(file)?;
     if let Some(dir) = &args.data_dir {
-        server.config.set_data_dir(dir).map_err(usage)?;
+        server.set_data_dir(dir).map_err(usage)?;
     }
     if server.seeds.is_none() {
-        server.config = rejoin::follow(server.config).map_err(usage)?;
+        server = rejoin::follow(server).map_err(usage)?;
     }
     Ok(Some(server))
 }
 
 /// Checks that the data directory matches the configuration. The coordinator would refuse to start
 /// otherwise.
-fn check_identity(survivor: &Survivor, server: &ServerConfig) -> Result<(), Failure> {
-    let (found, name) = (survivor.identity(), server.config.cluster.name.as_str());
-    let id = if server.seeds.is_some() { found.member_id } else { server.config.node.id };
+fn check_identity(survivor: &Survivor, server: &Config) -> Result<(), Failure> {
+    let (found, name) = (survivor.identity(), server.cluster.name.as_str());
+    let id = if server.seeds.is_some() { found.member_id } else { server.node.id };
     if (found.member_id, found.cluster_name.as_str()) == (id, name) {
         return Ok(());
     }
     Err(Failure::usage(format!(
-        "the data directory belongs to member {} of cluster {:?}, but the configuration is for \
-         member {id} of cluster {name:?}",
+        "the data directory belongs to coordinator {} of cluster {:?}, but the configuration is for \
+         coordinator {id} of cluster {name:?}",
         found.member_id, found.cluster_name
     )))
 }
@@ -122,7 +122,7 @@ pub(super) fn absolute(dir: &Path) -> PathBuf {
 fn confirm(survivor: &Survivor, dir: &Path) -> Result<()> {
     let (identity, (term, index)) = (survivor.identity(), survivor.last_log());
     output::note(&format!(
-        "Member {} of cluster {} becomes a new cluster at revision {}, without the other members.",
+        "Coordinator {} of cluster {} becomes a new cluster at revision {}, without the other coordinators.",
         identity.member_id,
         identity.cluster_id,
         survivor.revision()
@@ -144,16 +144,16 @@ fn confirm(survivor: &Survivor, dir: &Path) -> Result<()> {
 }
 
 /// Returns the instructions for growing a single-member cluster again.
-pub(super) fn next_steps(server: Option<&ServerConfig>) -> &'static str {
+pub(super) fn next_steps(server: Option<&Config>) -> &'static str {
     match server.map(|server| server.seeds.is_some()) {
         Some(true) => {
-            "start this member, then the others with empty data directories: they join it"
+            "start this coordinator, then the others with empty data directories: they join it"
         }
         Some(false) => {
-            "start this member, then run `quorate member rejoin --config FILE` for each of the others"
+            "start this coordinator, then run `quorate member rejoin --config FILE` for each of the others"
         }
         None => {
-            "start this member; with seeds, the others join it when they start with empty data directories"
+            "start this coordinator; with seeds, the others join it when they start with empty data directories"
         }
     }
 }
@@ -166,8 +166,8 @@ pub(super) async fn open(dir: &Path) -> Result<Survivor, Failure> {
     Survivor::open(dir).await.map_err(|error| explain(dir, &error))
 }
 
-/// Warns if root is about to create files in another user's directory. Released commands only warn,
-/// since their users may change the owner afterwards.
+/// Warns if root is about to create files in another user's directory. That is no error, since the
+/// user may change their owner afterwards.
 pub(super) fn warn_if_root(dir: &Path) {
     if let Some(message) = root_problem(dir) {
         output::note(&format!("warning: {message}: change their owner afterwards"));
@@ -188,7 +188,7 @@ pub(super) fn remedy(error: &OpenError) -> &'static str {
         OpenError::Locked { .. } => "stop the coordinator first",
         OpenError::Io(error) if error.kind() == io::ErrorKind::PermissionDenied => AS_OWNER,
         OpenError::Io(_) => "the data directory must be writable and have free space",
-        _ => "use the data of another member, or a backup",
+        _ => "use the data of another coordinator, or a backup",
     }
 }
 

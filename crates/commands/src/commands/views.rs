@@ -4,10 +4,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_client::{Client, Code, Error, ErrorKind, FoundConnection, Reason, Response};
+use quorate_client::{Client, Error, FoundConnection, Reason, Response};
 use quorate_core::Name;
 
-use crate::output::{connections::PathRow, note, pools::ExplainedAllocationRow, status::StatusRow};
+use crate::output::{connections::PathRow, pools::ExplainedAllocationRow, status::StatusRow};
 
 /// Returns the rows of `partition list`.
 pub(super) async fn partitions(
@@ -48,29 +48,16 @@ pub(super) async fn allocations(
     client: &Client,
     pool: Option<&Name>,
 ) -> Result<Vec<ExplainedAllocationRow>, Error> {
-    let grants = or_empty(client.list_grants(pool).await)?;
+    let grants = client.list_grants(pool).await?.value;
 
     let waiting = grants.iter().filter(|it| it.allocation.grant().is_none());
     let pools: BTreeSet<_> = waiting.map(|it| &it.id.pool).collect();
     let mut waits = BTreeMap::new();
     for pool in pools {
-        match client.pool(pool.as_str()).waits().await {
-            Err(error) if super::pool::is_too_old(&error) => break,
-            found => waits.extend(found?.into_iter().map(|it| (it.id.clone(), it))),
-        }
+        let found = client.pool(pool.as_str()).waits().await?;
+        waits.extend(found.into_iter().map(|it| (it.id.clone(), it)));
     }
     Ok(grants.iter().map(|it| ExplainedAllocationRow::new(it, waits.remove(&it.id))).collect())
-}
-
-/// An unknown network or pool is only a warning, since released scripts expect an empty list and exit code 0.
-pub(super) fn or_empty<T>(found: Result<Response<Vec<T>>, Error>) -> Result<Vec<T>, Error> {
-    match found {
-        Err(error) if error.kind() == ErrorKind::NotFound => {
-            note(&format!("warning: {}", error.message()));
-            Ok(Vec::new())
-        }
-        found => Ok(found?.value),
-    }
 }
 
 /// Returns the `past` rows, or the `current` ones if the cluster cannot read at that revision.
@@ -79,9 +66,7 @@ async fn or_current<T>(
     current: impl IntoFuture<Output = Result<Response<Vec<T>>, Error>>,
 ) -> Result<Vec<T>, Error> {
     match past {
-        Err(it) if it.code() == Code::Unimplemented || it.reason() == Some(Reason::Compacted) => {
-            or_empty(current.await)
-        }
-        past => or_empty(past),
+        Err(it) if it.reason() == Some(Reason::Compacted) => Ok(current.await?.value),
+        past => Ok(past?.value),
     }
 }

@@ -11,6 +11,7 @@ use super::{Context, internal_keys::InternalKeys};
 use crate::{
     args::{Selection, Watch},
     explain::explain,
+    failure::Failure,
     output::{events::lines, note},
 };
 
@@ -29,6 +30,10 @@ pub(super) async fn run(context: &Context, mut args: Watch) -> Result<()> {
     let mut internal_keys = InternalKeys::new(context, args.internal, &prefix);
     let options = options(context, args, prefix.clone());
     if let Some(problem) = filter_problem(&options.filter) {
+        if !can_match(&options.filter) {
+            let hint = "remove a condition, or name other kinds with --kind";
+            return Err(Failure::usage(problem).hint(hint).into());
+        }
         note(&format!("warning: {problem}"));
     }
 
@@ -48,6 +53,13 @@ pub(super) async fn run(context: &Context, mut args: Watch) -> Result<()> {
             return Ok(());
         }
     }
+}
+
+/// Returns whether a record of any of the filter's kinds can match its other conditions.
+fn can_match(filter: &Filter) -> bool {
+    let only = |kind: &Kind| Filter { kinds: vec![*kind], ..filter.clone() };
+    filter_problem(filter).is_none()
+        || filter.kinds.iter().any(|kind| filter_problem(&only(kind)).is_none())
 }
 
 /// A stream's filter is a prefix. This removes the longer keys, and returns false if that leaves nothing to show.

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use quorate_core::MemberId;
-use quorate_node::{Node, config::ServerConfig};
+use quorate_node::{Node, config::Config};
 use quorate_platform::log;
 use tokio::{sync::oneshot, task::JoinSet, time};
 
@@ -47,7 +47,7 @@ impl Coordinators {
         for member in &layout.members {
             let (stop, stopped) = oneshot::channel();
             stops.push(stop);
-            tasks.spawn(run(member.id(), member.server(), stopped));
+            tasks.spawn(run(member.id(), member.config.clone(), stopped));
         }
         Ok(Self::InProcess(Tasks { tasks, stops }))
     }
@@ -73,18 +73,20 @@ impl Coordinators {
                 let last = match processes.ended().await {
                     Some((id, status)) => {
                         log::info!(member = %id, %status, "a coordinator's process has ended");
-                        format!("member {id}, with {status}")
+                        format!("coordinator {id}, with {status}")
                     }
                     None => {
                         time::sleep(POLL_INTERVAL).await;
-                        "a restarted member".to_owned()
+                        "a restarted coordinator".to_owned()
                     }
                 };
                 if processes.running() == 0 && lifeline.end_if_unused(layout) {
                     let message = format!("all coordinators have stopped; the last one was {last}");
                     return Failure::rejected(message).hint(match layout.is_temporary() {
                         true => "its data was temporary; with --dir, a cluster survives this",
-                        false => "its data is kept, and members that you have started since run on",
+                        false => {
+                            "its data is kept, and coordinators that you have started since run on"
+                        }
                     });
                 }
             },
@@ -110,11 +112,11 @@ impl Coordinators {
 /// Runs one coordinator until it is stopped or fails.
 async fn run(
     id: MemberId,
-    server: ServerConfig,
+    server: Config,
     mut stopped: oneshot::Receiver<()>,
 ) -> Result<(), Failure> {
     let node = tokio::select! {
-        started = Node::serve(server) => started
+        started = Node::start(server) => started
             .map_err(|error| Failure::rejected(format!("coordinator {id} cannot start: {error}")))?,
         _ = &mut stopped => return Ok(()),
     };

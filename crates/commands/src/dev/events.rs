@@ -40,9 +40,9 @@ impl Event {
     pub(super) fn line(&self) -> String {
         match self {
             Self::Leader { member_id, term } => {
-                format!("member {member_id} leads, in term {term}")
+                format!("coordinator {member_id} leads, in term {term}")
             }
-            Self::NoLeader => "no member leads".to_owned(),
+            Self::NoLeader => "no coordinator leads".to_owned(),
             Self::Lost { member_id, endpoint } => {
                 format!("{} at {endpoint} stopped answering", member(*member_id))
             }
@@ -54,7 +54,7 @@ impl Event {
 }
 
 fn member(id: Option<u64>) -> String {
-    id.map_or_else(|| "the coordinator".to_owned(), |id| format!("member {id}"))
+    id.map_or_else(|| "the coordinator".to_owned(), |id| format!("coordinator {id}"))
 }
 
 /// Returns the events between two polls. Both lists must have the same endpoints in the same order.
@@ -137,7 +137,7 @@ mod tests {
         let json = serde_json::to_string(&Event::Leader { member_id: 2, term: 3 }).unwrap();
         assert_eq!(json, r#"{"event":"leader","member_id":2,"term":3}"#);
         let lost = Event::Lost { member_id: Some(1), endpoint: "127.0.0.1:1".into() };
-        assert_eq!(lost.line(), "member 1 at 127.0.0.1:1 stopped answering");
+        assert_eq!(lost.line(), "coordinator 1 at 127.0.0.1:1 stopped answering");
         assert_eq!(serde_json::to_string(&Event::NoLeader).unwrap(), r#"{"event":"no_leader"}"#);
     }
 }

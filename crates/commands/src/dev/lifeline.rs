@@ -54,7 +54,7 @@ impl Lifeline {
         if !layout.is_temporary()
             && let Err(error) = flock(&self.0, FlockOperation::Unlock)
         {
-            log::warn!(%error, "cannot unlock {LOCK_FILE}; members that start now will stop again");
+            log::warn!(%error, "cannot unlock {LOCK_FILE}; coordinators that start now will stop again");
         }
         true
     }
@@ -76,7 +76,7 @@ impl Lifeline {
                 }
             };
             if time::timeout(STOP_TIMEOUT, exited).await.is_err() {
-                log::warn!(member = %member.id(), "a restarted member did not stop; end its process");
+                log::warn!(member = %member.id(), "a restarted coordinator did not stop; end its process");
             }
         }
     }

@@ -97,7 +97,7 @@ impl Welcome {
             let pid = line.pid.map(|pid| format!("  pid {pid}")).unwrap_or_default();
             let leads = if *member_id == self.leader_id { "  leads" } else { "" };
             // Writing to a String cannot fail.
-            let _ = writeln!(text, "  member {member_id}  {endpoint}  {metrics}{pid}{leads}");
+            let _ = writeln!(text, "  coordinator {member_id}  {endpoint}  {metrics}{pid}{leads}");
         }
         if !self.etcd_endpoints.is_empty() {
             let _ = writeln!(text, "\netcd's v3 API: {}", self.etcd_endpoints.join(","));
@@ -152,7 +152,7 @@ impl Welcome {
         if let Some(Line { pid: Some(pid), config, member_id, .. }) = leader {
             steps.push(format!("kill -9 {pid}    # kill the leader: the others take over"));
             steps.push(format!(
-                "quorate serve --config {config}    # bring member {member_id} back"
+                "quorate serve --config {config}    # bring coordinator {member_id} back"
             ));
         }
         steps

@@ -47,7 +47,7 @@ pub(crate) struct StatusRow {
     pub(crate) level_known: Option<u8>,
     /// How many more voters of the cluster may fail. `None` if there is no quorum.
     pub(crate) failures_tolerated: Option<usize>,
-    /// The term of the last entry in its log. `None` for a release before 0.4.0.
+    /// The term of the last entry in its log.
     pub(crate) last_log_term: Option<u64>,
     /// The index of that entry, which may be neither applied nor committed.
     pub(crate) last_log_index: Option<u64>,
@@ -92,7 +92,7 @@ impl StatusRow {
 
 impl Row for StatusRow {
     const COLUMNS: &'static [Column] = &[
-        Right("MEMBER"),
+        Right("COORDINATOR"),
         Left("ENDPOINT"),
         Left("ROLE"),
         Right("TERM"),
@@ -145,7 +145,7 @@ pub(crate) struct MemberRow {
 
 impl Row for MemberRow {
     const COLUMNS: &'static [Column] =
-        &[Right("MEMBER"), Left("CLIENTS"), Left("PEERS"), Left("STATE"), Left("LEADS")];
+        &[Right("COORDINATOR"), Left("CLIENTS"), Left("PEERS"), Left("STATE"), Left("LEADS")];
 
     fn cells(&self) -> Vec<String> {
         let word = |yes| if yes { "yes" } else { "no" }.to_owned();

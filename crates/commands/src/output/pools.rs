@@ -39,7 +39,7 @@ fn pool_row(found: &FoundPool) -> PoolRow {
 impl Row for PoolRow {
     const COLUMNS: &'static [Column] = &[
         Left("NAME"),
-        Right("GRANTS"),
+        Right("ALLOCATIONS"),
         Right("WAITING"),
         Text("CAPACITY"),
         Text("GRANTED"),

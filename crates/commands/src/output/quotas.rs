@@ -118,8 +118,8 @@ impl Row for QuotaRow {
 
     fn cells(&self) -> Vec<String> {
         let source = match (self.bytes_max, self.derived_from_member) {
-            (None, _) => "needs feature level 8".to_owned(),
-            (_, Some(member)) => format!("memory of member {member}"),
+            (None, _) => "-".to_owned(),
+            (_, Some(member)) => format!("memory of coordinator {member}"),
             (_, None) => "set".to_owned(),
         };
         vec![

@@ -33,10 +33,12 @@ fn refusals(cluster: &Cluster) {
     cluster
         .run(&[&["member", "add", "1"], &addresses[..]].concat())
         .fails(1, &["ALREADY_EXISTS", "different addresses"]);
-    cluster.run(&[&["member", "replace", "9"], &addresses[..]].concat()).fails(3, &["no member 9"]);
+    cluster
+        .run(&[&["member", "replace", "9"], &addresses[..]].concat())
+        .fails(3, &["no coordinator 9"]);
     let config = cluster.dir().join("node3.toml");
     let rejoin = ["member", "rejoin", "--config", config.to_str().unwrap()];
-    cluster.run(&rejoin).fails(1, &["member 3 is running", "stop the coordinator first"]);
+    cluster.run(&rejoin).fails(1, &["coordinator 3 is running", "stop the coordinator first"]);
     assert_eq!(states(cluster), ["1 voter", "2 voter", "3 voter"], "nothing was changed");
 }
 
@@ -91,7 +93,7 @@ fn come_and_go(cluster: &Cluster) {
     cluster.run(&["member", "promote", "4"]).fails(1, &["PRECONDITION_FAILED", "start it"]);
     let mut serving = serve(&newcomer.config);
     let promoted = cluster.run(&["member", "promote", "4", "--wait"]);
-    assert_eq!(promoted.text(0), "member 4 is a voter\n");
+    assert_eq!(promoted.text(0), "coordinator 4 is a voter\n");
     assert_eq!(states(cluster), ["1 voter", "2 voter", "3 voter", "4 voter"]);
 
     let other = Newcomer::new(cluster, 5);
@@ -103,7 +105,7 @@ fn come_and_go(cluster: &Cluster) {
             .stderr(Stdio::null()),
     );
     let replacement = serve(&other.config);
-    assert_eq!(replacing.line().unwrap(), "member 4 removed; member 5 replaces it");
+    assert_eq!(replacing.line().unwrap(), "coordinator 4 removed; coordinator 5 replaces it");
     assert!(replacing.ended().success());
     assert_eq!(serving.ended().code(), Some(1), "a removed member stops");
     run(NOWHERE, &["serve", "--config", newcomer.config.to_str().unwrap()], b"")
@@ -159,7 +161,7 @@ fn come_back(cluster: &Cluster) {
     run(NOWHERE, &["serve", "--config", config.to_str().unwrap()], b"")
         .fails(1, &["data directory is corrupt", "quorate member rejoin"]);
 
-    let mut serving = rejoin(cluster, &config, "member 3 is back as member 6, a voter");
+    let mut serving = rejoin(cluster, &config, "coordinator 3 is back as coordinator 6, a voter");
     assert!(data.join("removed-1").join(log).exists(), "its data was set aside");
     assert_eq!(states(cluster), ["1 voter", "2 voter", "6 voter"]);
     assert!(serving.stop().success());
@@ -167,7 +169,7 @@ fn come_back(cluster: &Cluster) {
     fs::remove_dir_all(&data).unwrap();
     run(NOWHERE, &["serve", "--config", config.to_str().unwrap()], b"")
         .fails(1, &["member 3 was removed", "quorate member rejoin"]);
-    let _serving = rejoin(cluster, &config, "member 3 is back as member 7, a voter");
+    let _serving = rejoin(cluster, &config, "coordinator 3 is back as coordinator 7, a voter");
     assert_eq!(states(cluster), ["1 voter", "2 voter", "7 voter"]);
 }
 

@@ -37,7 +37,7 @@ fn kills_of_the_message_benchmark_are_not_a_crash_loop() {
 
 fn status(cluster: &Cluster) {
     let table = cluster.run(&["status"]);
-    assert!(table.text(0).starts_with("MEMBER  ENDPOINT"), "{table:?}");
+    assert!(table.text(0).starts_with("COORDINATOR  ENDPOINT"), "{table:?}");
     let versions = table.text(0).lines().filter(|row| row.contains(env!("CARGO_PKG_VERSION")));
     assert_eq!(versions.count(), 3, "{table:?}");
     assert_eq!(table.text(0).lines().count(), 4);
@@ -58,7 +58,7 @@ fn status(cluster: &Cluster) {
 
 fn members(cluster: &Cluster) {
     let table = cluster.run(&["member", "list"]);
-    assert!(table.text(0).starts_with("MEMBER  CLIENTS"), "{table:?}");
+    assert!(table.text(0).starts_with("COORDINATOR  CLIENTS"), "{table:?}");
     let rows = cluster.json(&["member", "list"]);
     assert_eq!(rows.iter().map(|row| &row["member_id"]).collect::<Vec<_>>(), [1, 2, 3]);
     assert_eq!(rows.iter().filter(|row| row["leader"] == true).count(), 1);
@@ -66,7 +66,7 @@ fn members(cluster: &Cluster) {
 
     let other = rows.iter().find(|row| row["leader"] == false).unwrap()["member_id"].to_string();
     let moved = cluster.run(&["member", "transfer", &other]);
-    assert_eq!(moved.text(0), format!("member {other} leads\n"));
+    assert_eq!(moved.text(0), format!("coordinator {other} leads\n"));
     let leads = cluster.json(&["status"]).into_iter().find(|row| row["role"] == "leader");
     assert_eq!(leads.unwrap()["member_id"].to_string(), other);
     cluster.run(&["member", "transfer", "9"]).fails(3, &["9", "NOT_FOUND"]);

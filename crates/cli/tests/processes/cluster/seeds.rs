@@ -5,7 +5,7 @@ use std::{fs, path::PathBuf, time::Duration};
 use quorate_core::Name;
 use quorate_node::{
     Node, StartError,
-    config::{ReservedPort, SecurityMode, ServerConfig},
+    config::{Config, ReservedPort, SecurityMode},
     internal::{Sockets, serve},
 };
 use quorate_testkit::internal::{DEADLINE, until_blocking};
@@ -99,12 +99,12 @@ impl Site {
         });
     }
 
-    fn embedded(&self, machine: usize) -> ServerConfig {
-        ServerConfig::seeded(Name::new("quorate").unwrap(), self.data(machine), self.seeds())
+    fn embedded(&self, machine: usize) -> Config {
+        Config::seeded(Name::new("quorate").unwrap(), self.data(machine), self.seeds())
     }
 
     /// Starts a coordinator in this process. Only machine 0 has a client socket.
-    fn embed(&self, runtime: &Runtime, machine: usize, server: ServerConfig) -> Starting {
+    fn embed(&self, runtime: &Runtime, machine: usize, server: Config) -> Starting {
         let bind = |port: &ReservedPort| runtime.block_on(TcpListener::bind(port.address()));
         let peer = until_blocking("a free port", || bind(&self.peers[machine]).ok());
         let client = (machine == 0).then(|| bind(&self.clients[0]).unwrap());
@@ -150,7 +150,9 @@ impl Starting {
 fn one_file_founds_joins_and_rejoins() {
     let site = Site::new();
     let file = site.path("all.toml");
-    assert!(site.run(0, &["config", "check", &file]).text(0).contains("any member of cluster"));
+    assert!(
+        site.run(0, &["config", "check", &file]).text(0).contains("any coordinator of cluster")
+    );
 
     let _first = [site.serve(0), site.serve(1)];
     until_blocking("status names the missing seed", || {

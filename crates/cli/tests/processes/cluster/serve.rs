@@ -84,7 +84,7 @@ fn one_file_serves_every_member() {
         let mut check = command();
         let checked = check.env("QUORATE_NODE_ID", id).args(["config", "check", &file]).output();
         let said = String::from_utf8(checked.unwrap().stdout).unwrap();
-        assert!(said.contains(&format!("valid, for member {id} ")), "{said}");
+        assert!(said.contains(&format!("valid, for coordinator {id} ")), "{said}");
     }
 }
 

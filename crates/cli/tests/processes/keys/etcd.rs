@@ -144,7 +144,7 @@ fn all_members_raise_the_revision_or_none() {
     let without = |to: &str| format!("--config {dir}/plain.toml --data-dir {dir}/{to}");
 
     let mixed = format!("{} {}", with("a"), without("b"));
-    restore(&mixed).fails(2, &["member 1 has listen.etcd = true, but member 2 does not"]);
+    restore(&mixed).fails(2, &["coordinator 1 has listen.etcd = true, but coordinator 2 does not"]);
     let raised = restore(&format!("{mixed} --raise-revision")).json().remove(0);
     let later = format!("{} {}", without("c"), same_restore(&raised));
     restore(&later).fails(2, &["raised the revision, but this one would not"]);

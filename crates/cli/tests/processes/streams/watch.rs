@@ -70,6 +70,9 @@ fn refused(cluster: &Cluster) {
     cluster
         .run(&["watch", "--from", "100"])
         .fails(1, &["FUTURE_REVISION", "revision 100 does not exist yet"]);
+    cluster
+        .run(&["watch", "--kind", "entry", "--worker", "w1"])
+        .fails(2, &["no record can match all conditions"]);
 }
 
 fn from_now_on(cluster: &Cluster) {

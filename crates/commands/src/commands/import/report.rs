@@ -69,7 +69,7 @@ impl Report {
             "copied and verified {keys} at revision {revision} to {file}: {bytes} bytes\n\
              left out: {} with a lease\n\
              the keys take {quota_mib} MiB of the store's quota\n\
-             create the cluster from it, with listen.etcd = true in each member's configuration:\n  \
+             create the cluster from it, with listen.etcd = true in each coordinator's configuration:\n  \
              quorate snapshot restore {} --config node1.toml --config node2.toml --config node3.toml",
             count(self.leased_keys, "key"),
             shell_word(file),
@@ -87,7 +87,7 @@ impl Report {
             (
                 self.keys_above_request_limit,
                 "of more than 1.5 MiB. To let etcd's clients write such values, raise limits.etcd_write_bytes_max \
-                 in each member's configuration",
+                 in each coordinator's configuration",
             ),
             (
                 self.network_keys,

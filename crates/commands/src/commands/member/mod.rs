@@ -57,12 +57,12 @@ pub(super) async fn run(context: &Context, command: MemberCommand) -> Result<()>
             let member = call.await.map_err(|error| context.explain(&error))?.value;
             let line = match member.state {
                 MemberState::Joining => format!(
-                    "member {} added: start it with node.id = {0} and cluster.join, then make it a voter \
+                    "coordinator {} added: start it with node.id = {0} and cluster.join, then make it a voter \
                      with `quorate member promote {0}`. If it starts with cluster.seeds instead, it gets a new id, \
                      and this one is removed",
                     member.id
                 ),
-                state => format!("member {} already exists: {}", member.id, state.as_str()),
+                state => format!("coordinator {} already exists: {}", member.id, state.as_str()),
             };
             context.output.one(&line, &ChangedRow::from(member))
         }
@@ -74,12 +74,12 @@ pub(super) async fn run(context: &Context, command: MemberCommand) -> Result<()>
                 let call = client.promote_member(id);
                 call.await.map_err(|error| context.explain(&error))?.value
             };
-            context.output.one(&format!("member {id} is a voter"), &ChangedRow::from(member))
+            context.output.one(&format!("coordinator {id} is a voter"), &ChangedRow::from(member))
         }
         MemberCommand::Remove { id, force } => {
             let call = context.client()?.remove_member(MemberId(id), removal(force));
             let member = call.await.map_err(|error| context.explain(&error))?.value;
-            context.output.one(&format!("member {id} removed"), &ChangedRow::from(member))
+            context.output.one(&format!("coordinator {id} removed"), &ChangedRow::from(member))
         }
         MemberCommand::Shrink { ids } => shrink(context, ids).await,
         MemberCommand::Replace(args) => replace::run(context, args).await,
@@ -106,5 +106,5 @@ async fn transfer(context: &Context, target: Option<MemberId>) -> Result<()> {
     let call = context.client()?.transfer_leader(target);
     let answer = call.await.map_err(|error| context.explain(&error))?;
     let row = TransferRow { leader_id: answer.value.get(), term: answer.header.term.get() };
-    context.output.one(&format!("member {} leads", row.leader_id), &row)
+    context.output.one(&format!("coordinator {} leads", row.leader_id), &row)
 }

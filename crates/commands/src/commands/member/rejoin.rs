@@ -14,7 +14,6 @@ use quorate_replica::{
     rejoin::{self, Rejoin as Note},
     restore::internal::DataDir,
 };
-use quorate_storage;
 use serde::Serialize;
 
 use super::{removal, wait::until_promoted};
@@ -56,12 +55,12 @@ struct Machine {
 pub(super) async fn run(context: &Context, args: Rejoin) -> Result<()> {
     let mut server = load(&args.config)?;
     if let Some(dir) = &args.data_dir {
-        server.config.set_data_dir(dir)?;
+        server.set_data_dir(dir)?;
     }
     if server.seeds.is_some() {
         return super::rejoin_seeded::run(context, &args, server).await;
     }
-    let machine = Machine::read(&args, server.config)?;
+    let machine = Machine::read(&args, server)?;
     let mut global = context.global.clone();
     if global.has_default_endpoints() && !machine.others.is_empty() {
         global.endpoints.clone_from(&machine.others);
@@ -92,8 +91,8 @@ async fn bring_back(context: &Context, args: &Rejoin, machine: &Machine) -> Resu
     output::note(&format!("start the coordinator, if it is not running: quorate serve {options}"));
     let member = until_promoted(context, &client, note.id).await?;
     let new_id =
-        if note.id == note.replaces { String::new() } else { format!(" member {},", note.id) };
-    let line = format!("member {} is back as{new_id} a voter", note.replaces);
+        if note.id == note.replaces { String::new() } else { format!(" coordinator {},", note.id) };
+    let line = format!("coordinator {} is back as{new_id} a voter", note.replaces);
     let row = RejoinedRow {
         member_id: note.id.get(),
         replaces: note.replaces.get(),
@@ -141,8 +140,9 @@ impl Machine {
         let elsewhere = |member: &&Member| member.id == lost && member.peer_address != self.peer;
         if let Some(other) = members.iter().find(elsewhere) {
             let (at, here) = (&other.peer_address, &self.peer);
-            let line =
-                format!("member {lost} has peer address {at}, but this configuration has {here}");
+            let line = format!(
+                "coordinator {lost} has peer address {at}, but this configuration has {here}"
+            );
             return Err(Failure::usage(line).into());
         }
         // If an earlier run lost its note, the member that it added is also at this address.
@@ -161,14 +161,14 @@ impl Machine {
             let others = here.iter().map(|member| member.id).filter(|id| *id != lost);
             for id in std::iter::once(lost).chain(others) {
                 match client.remove_member(id, removal(force)).await {
-                    Ok(_) => output::note(&format!("member {id} removed")),
+                    Ok(_) => output::note(&format!("coordinator {id} removed")),
                     Err(error) if is_restored && error.kind() == ErrorKind::NotFound => {}
                     Err(error) => return Err(context.explain(&error)),
                 }
             }
         }
         let aside = dir.archive(&[rejoin::FILE]).with_context(|| {
-            format!("cannot set the data of member {lost} aside; run this command again")
+            format!("cannot set the data of coordinator {lost} aside; run this command again")
         })?;
         if let Some(aside) = &aside {
             output::note(&format!("its old data is kept in {}", aside.display()));
@@ -190,7 +190,7 @@ impl Machine {
         };
         note.write(&self.dir).with_context(|| format!("cannot write to {}", self.dir.display()))?;
         output::note(&format!(
-            "member {id} added{}",
+            "coordinator {id} added{}",
             if id == lost { "" } else { " in its place" }
         ));
         Ok((note, aside))
@@ -205,8 +205,8 @@ impl Machine {
         }
     }
 
-    fn unusable(&self, error: &storage::OpenError) -> Failure {
-        let line = format!("cannot set the data of member {} aside: {error}", self.lost);
+    fn unusable(&self, error: &quorate_storage::OpenError) -> Failure {
+        let line = format!("cannot set the data of coordinator {} aside: {error}", self.lost);
         Failure::rejected(line).hint(recover::remedy(error)).hint("nothing was changed")
     }
 }
@@ -221,7 +221,7 @@ async fn ensure_stopped(context: &Context, member: &Member) -> Result<()> {
     let Some(endpoint) = alone.endpoints().first() else { return Ok(()) };
     let answer = alone.status(endpoint).timeout(LIVENESS_TIMEOUT).await;
     if answer.is_ok_and(|status| status.header.member_id == member.id) {
-        let line = format!("member {} is running: it responds at {address}", member.id);
+        let line = format!("coordinator {} is running: it responds at {address}", member.id);
         return Err(Failure::rejected(line).hint("stop the coordinator first").into());
     }
     Ok(())

@@ -5,7 +5,7 @@
 use std::{path::PathBuf, slice};
 
 use anyhow::{Context as _, Result};
-use quorate_node::config::ServerConfig;
+use quorate_node::config::Config;
 use quorate_replica::restore::internal::{DataDir, FOUNDING_FILE, Prober};
 use serde::Serialize;
 
@@ -21,8 +21,8 @@ struct ArchivedRow {
     set_aside: Option<PathBuf>,
 }
 
-pub(super) async fn run(context: &Context, args: &Rejoin, server: ServerConfig) -> Result<()> {
-    let path = recover::absolute(&server.config.node.data_dir);
+pub(super) async fn run(context: &Context, args: &Rejoin, server: Config) -> Result<()> {
+    let path = recover::absolute(&server.node.data_dir);
     recover::warn_if_root(&path);
     let dir = DataDir::lock(&path).map_err(|error| {
         Failure::rejected(format!("cannot set the data aside: {error}"))
@@ -47,6 +47,6 @@ pub(super) async fn run(context: &Context, args: &Rejoin, server: ServerConfig) 
     }
     let options = serve::options_of(&args.config, args.data_dir.as_deref());
     let line =
-        format!("start the coordinator, and it joins as a new member: quorate serve {options}");
+        format!("start the coordinator, and it joins with a new id: quorate serve {options}");
     context.output.one(&line, &ArchivedRow { set_aside })
 }

@@ -14,7 +14,7 @@ pub(super) async fn run(context: &Context, args: Replace) -> Result<()> {
     let listed = |id: MemberId| members.iter().any(|member| member.id == id);
     // If the old member is gone but the new one is listed, an earlier run got that far.
     if !listed(old) && !members.iter().any(|member| member.peer_address == peer) {
-        return Err(Failure::not_found(format!("there is no member {old}")).into());
+        return Err(Failure::not_found(format!("there is no coordinator {old}")).into());
     }
     let added = client.add_member(args.new.map(MemberId), &peer, &address).await;
     let id = added.map_err(|error| context.explain(&error))?.value.id;
@@ -22,13 +22,13 @@ pub(super) async fn run(context: &Context, args: Replace) -> Result<()> {
         let others = members.iter().filter(|member| member.id != old);
         let join: Vec<&str> = others.map(|member| member.peer_address.as_str()).collect();
         output::note(&format!(
-            "member {id} added; start it with node.id = {id} and cluster.join = {join:?}"
+            "coordinator {id} added; start it with node.id = {id} and cluster.join = {join:?}"
         ));
     }
     let member = until_promoted(context, &client, id).await?;
-    output::note(&format!("member {id} is a voter"));
+    output::note(&format!("coordinator {id} is a voter"));
     let removed = client.remove_member(old, removal(args.force)).await;
     removed.map_err(|error| context.explain(&error))?;
-    let line = format!("member {old} removed; member {id} replaces it");
+    let line = format!("coordinator {old} removed; coordinator {id} replaces it");
     context.output.one(&line, &ChangedRow::from(member))
 }

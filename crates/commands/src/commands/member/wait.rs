@@ -36,8 +36,9 @@ pub(super) async fn until_promoted(
         };
         let message = error.message().to_owned();
         if Instant::now() + RETRY_INTERVAL >= until {
-            let line =
-                format!("member {id} did not become a voter within {startup_timeout:?}: {message}");
+            let line = format!(
+                "coordinator {id} did not become a voter within {startup_timeout:?}: {message}"
+            );
             return Err(Failure::new(Exit::Unavailable, line)
                 .hint("run the command again to continue; --timeout sets how long it waits")
                 .into());

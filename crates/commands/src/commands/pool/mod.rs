@@ -6,17 +6,18 @@ mod usage;
 use std::{collections::BTreeMap, process::ExitCode};
 
 use anyhow::Result;
-use quorate_client::{Client, Code, Error, Reason};
+use quorate_client::{Client, Error};
 use quorate_core::{
-    AllocationId, AllocationStatus, Epoch, Holder, Key, KeyRange, Kind, Name, Pool, PoolChange,
-    PoolPolicy, PoolUnits, Record, RecordValue, RequestAllocation, Tenant,
+    AllocationId, AllocationStatus, Epoch, Holder, Key, KeyRange, Kind, Name, PoolChange,
+    PoolUnits, Record, RecordValue, RequestAllocation,
 };
 use serde::Serialize;
 
 use super::{Context, follow, views};
 use crate::{
     args::{AllocationCommand, AllocationRequest, Follow, PoolCommand},
-    output::{note, pools::UnitsPoolRow},
+    failure::Failure,
+    output::pools::UnitsPoolRow,
 };
 
 #[derive(Serialize)]
@@ -51,55 +52,30 @@ pub(super) async fn run_allocation(context: &Context, command: AllocationCommand
 }
 
 async fn create(context: &Context, name: &Name, settings: &PoolChange) -> Result<()> {
-    warn_of_ranges(settings);
+    reject_ranges(settings)?;
     let client = context.client()?;
-    let created = match client.pool(name.as_str()).create(settings).await {
-        Err(error) if is_too_old(&error) && settings.units.is_empty() => {
-            client.put_pool(name, whole(settings)).await
-        }
-        created => created,
-    };
+    let created = client.pool(name.as_str()).create(settings).await;
     saved(context, name, created.map_err(|error| context.explain(&error))?.revision().get())
 }
 
-/// Warns of units that look like ranges. They are valid names, so releases have accepted them.
-fn warn_of_ranges(change: &PoolChange) {
+/// Rejects units that look like ranges, each of which would be one unit with that name.
+fn reject_ranges(change: &PoolChange) -> Result<(), Failure> {
     let is_range = |unit: &&String| {
         let ends = unit.split_once("..").or_else(|| unit.split_once('-'));
         ends.is_some_and(|(from, to)| from.parse::<u16>().and(to.parse::<u16>()).is_ok())
     };
     for (resource, units) in &change.units {
         if let Some(unit) = units.iter().find(is_range) {
-            note(&format!(
-                "warning: {unit} is one unit of {resource}, not a range; list each unit, such as [0,1,2,3]"
-            ));
+            let message =
+                format!("{unit} is not a valid unit of {resource}: ranges are not supported");
+            return Err(Failure::usage(message).hint("list each unit, such as [0,1,2,3]"));
         }
     }
-}
-
-/// Returns whether the cluster is below feature level 10.
-pub(super) fn is_too_old(error: &Error) -> bool {
-    error.code() == Code::Unimplemented || error.reason() == Some(Reason::LevelTooLow)
-}
-
-/// Returns the pool with these settings, for an older cluster.
-fn whole(settings: &PoolChange) -> Pool {
-    let tenants = settings.tenants.iter().map(|(name, it)| {
-        let limit =
-            it.limit.iter().filter_map(|(name, most)| Some((name.clone(), (*most)?))).collect();
-        let (weight, priority) = (it.weight.unwrap_or(1), it.priority.unwrap_or(0));
-        (name.clone(), Tenant { weight, guarantee: it.guarantee.clone().into(), limit, priority })
-    });
-    let policy = PoolPolicy {
-        grace_ms: settings.grace_ms.unwrap_or(0),
-        starving_after_ms: settings.starving_after_ms.unwrap_or(0),
-        idle_timeout_ms: settings.idle_timeout_ms.unwrap_or(0),
-    };
-    Pool { capacity: settings.capacity.clone().into(), tenants: tenants.collect(), policy }
+    Ok(())
 }
 
 async fn set(context: &Context, name: &Name, change: &PoolChange) -> Result<()> {
-    warn_of_ranges(change);
+    reject_ranges(change)?;
     let call = context.client()?.pool(name.as_str()).set(change);
     saved(context, name, call.await.map_err(|error| context.explain(&error))?.revision().get())
 }
@@ -114,7 +90,7 @@ fn saved(context: &Context, name: &Name, revision: u64) -> Result<()> {
 async fn list(context: &Context) -> Result<()> {
     let client = context.client()?;
     let found = client.list_pools().await.map_err(|error| context.explain(&error))?.value;
-    let mut units = added::<PoolUnits>(&client, KeyRange::all(Kind::PoolUnits))
+    let mut units = by_id::<PoolUnits>(&client, KeyRange::all(Kind::PoolUnits))
         .await
         .map_err(|error| context.explain(&error))?;
     context.output.rows(
@@ -122,22 +98,13 @@ async fn list(context: &Context) -> Result<()> {
     )
 }
 
-/// Reads records of a kind that older clusters do not know.
-async fn added<T: RecordValue<Id: Ord> + Clone>(
+/// Reads the records of one kind, by id.
+async fn by_id<T: RecordValue<Id: Ord> + Clone>(
     client: &Client,
     range: KeyRange,
 ) -> Result<BTreeMap<T::Id, T>, Error> {
-    match client.range(range).all().await {
-        Ok(found) => Ok(found
-            .value
-            .iter()
-            .filter_map(|(key, it)| key.id::<T>().zip(T::of(&it.value).cloned()))
-            .collect()),
-        Err(error) if error.code() == Code::InvalidArgument || is_too_old(&error) => {
-            Ok(BTreeMap::new())
-        }
-        Err(error) => Err(error),
-    }
+    let found = client.range(range).all().await?.value;
+    Ok(found.iter().filter_map(|(key, it)| key.id::<T>().zip(T::of(&it.value).cloned())).collect())
 }
 
 async fn delete(context: &Context, name: &Name) -> Result<()> {
@@ -192,7 +159,7 @@ async fn release(context: &Context, id: &AllocationId, epoch: Option<Epoch>) -> 
     let gone = call.await.map_err(|error| context.explain(&error))?;
     let row = ChangedAllocationRow { id: id.to_string(), revision: gone.revision().get() };
     let status =
-        added::<AllocationStatus>(&client, KeyRange::Single(Key::of::<AllocationStatus>(id))).await;
+        by_id::<AllocationStatus>(&client, KeyRange::Single(Key::of::<AllocationStatus>(id))).await;
     let line = match status.is_ok_and(|it| it.values().any(AllocationStatus::is_lease)) {
         true => format!(
             "lease {id} revoked at revision {}; it ends when its holder has stopped",

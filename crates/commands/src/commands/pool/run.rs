@@ -48,7 +48,7 @@ pub(super) async fn run(context: &Context, args: PoolRun) -> Result<ExitCode> {
         grant = &mut acquire => grant.map_err(|error| not_granted(context, &error))?,
         signal = signals.next() => {
             close_sessions(&client).await;
-            return Err(Failure::rejected(format!("stopped by {} while waiting for the grant", signal.name)).into());
+            return Err(Failure::rejected(format!("stopped by {} while waiting for the allocation", signal.name)).into());
         }
     };
     let units = unit_variables(grant.all_units());
@@ -62,7 +62,7 @@ pub(super) async fn run(context: &Context, args: PoolRun) -> Result<ExitCode> {
     let policy = watch::Sender::default();
     let (supervisor, started) = watch::channel(None);
     let leased = Leased {
-        what: format!("grant {}", grant.id()),
+        what: format!("allocation {}", grant.id()),
         command: &args.command,
         environment: &environment,
         session: grant.session(),
@@ -76,7 +76,10 @@ pub(super) async fn run(context: &Context, args: PoolRun) -> Result<ExitCode> {
         never = report_use(&grant, policy.subscribe(), started) => match never {},
     };
     if let Err(error) = grant.release().await {
-        note(&format!("warning: grant {} ends only when its session expires: {error}", grant.id()));
+        note(&format!(
+            "warning: allocation {} ends only when its session expires: {error}",
+            grant.id()
+        ));
     }
     result
 }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use quorate_core::MemberId;
-use quorate_node::config::ServerConfig;
+use quorate_node::config::Config;
 use quorate_replica::restore::{
     Choice, RestoreFailure,
     internal::{Created, Numbering, Options, Prober, restore_alone, restore_members},
@@ -69,7 +69,7 @@ impl RestoredRow {
             named(&self.members),
         )];
         for (member, dir) in self.members.iter().zip(&self.data_dirs) {
-            lines.push(format!("the data directory of member {member} is {}", dir.display()));
+            lines.push(format!("the data directory of coordinator {member} is {}", dir.display()));
         }
         let [locks, partitions] =
             [self.lock_wait_ms, self.partition_wait_ms].map(|ms| ms.div_ceil(1_000));
@@ -94,7 +94,7 @@ pub(super) async fn run(context: &Context, args: SnapshotRestore) -> Result<()> 
     let raises = args.raise_revision || serve_etcd(&servers)?;
     let options = recover::options(raises, args.overrides);
     let is_alone = is_alone(&args, &servers)?;
-    let configs: Vec<_> = servers.iter().map(|server| server.config.clone()).collect();
+    let configs: Vec<_> = servers.iter().map(|server| server.clone()).collect();
     let dirs: Vec<_> = match &configs[..] {
         [] => args.data_dir.iter().map(|dir| recover::absolute(dir)).collect(),
         _ => configs.iter().map(|config| config.node.data_dir.clone()).collect(),
@@ -134,8 +134,8 @@ pub(super) async fn run(context: &Context, args: SnapshotRestore) -> Result<()> 
 }
 
 /// Whether the new cluster begins with one member, which the others join.
-fn is_alone(args: &SnapshotRestore, servers: &[ServerConfig]) -> Result<bool, Failure> {
-    let cluster = |it: &ServerConfig| (it.seeds.is_some(), it.config.cluster.name.clone());
+fn is_alone(args: &SnapshotRestore, servers: &[Config]) -> Result<bool, Failure> {
+    let cluster = |it: &Config| (it.seeds.is_some(), it.cluster.name.clone());
     let has_seeds = servers.iter().any(|server| server.seeds.is_some());
     if has_seeds && servers.iter().any(|server| cluster(server) != cluster(&servers[0])) {
         let message = "the configurations differ in [cluster]: all or none must have seeds, and \
@@ -144,19 +144,22 @@ fn is_alone(args: &SnapshotRestore, servers: &[ServerConfig]) -> Result<bool, Fa
     }
     let is_alone = args.alone || has_seeds || servers.is_empty();
     if is_alone && args.cluster_id.is_some() {
-        return Err(Failure::usage("--cluster-id is only for restoring further initial members")
-            .hint("with seeds or --alone, restore one member only: the others join it"));
+        return Err(Failure::usage(
+            "--cluster-id is only for restoring further initial coordinators",
+        )
+        .hint("with seeds or --alone, restore one coordinator only: the others join it"));
     }
     Ok(is_alone)
 }
 
 /// Whether the members serve etcd's API. They must agree, because all begin with the same state.
-fn serve_etcd(servers: &[ServerConfig]) -> Result<bool, Failure> {
-    let find = |etcd| servers.iter().find(|it| it.etcd == etcd).map(|it| it.config.node.id);
+fn serve_etcd(servers: &[Config]) -> Result<bool, Failure> {
+    let find = |etcd| servers.iter().find(|it| it.etcd == etcd).map(|it| it.node.id);
     match (find(true), find(false)) {
         (Some(with), Some(without)) => {
-            let message =
-                format!("member {with} has listen.etcd = true, but member {without} does not");
+            let message = format!(
+                "coordinator {with} has listen.etcd = true, but coordinator {without} does not"
+            );
             Err(Failure::usage(message)
                 .hint("set it in all configurations, or add --raise-revision"))
         }
@@ -166,11 +169,11 @@ fn serve_etcd(servers: &[ServerConfig]) -> Result<bool, Failure> {
 
 fn named(members: &[u64]) -> String {
     let ids: Vec<_> = members.iter().map(u64::to_string).collect();
-    format!("{} {}", if ids.len() == 1 { "member" } else { "members" }, ids.join(", "))
+    format!("{} {}", if ids.len() == 1 { "coordinator" } else { "coordinators" }, ids.join(", "))
 }
 
 /// Loads the members' configurations, applies the `--data-dir` overrides, and makes the directories absolute.
-fn configs(args: &SnapshotRestore) -> Result<Vec<ServerConfig>> {
+fn configs(args: &SnapshotRestore) -> Result<Vec<Config>> {
     let is_embedded = args.config.is_empty() && args.data_dir.len() == 1;
     if !is_embedded && !args.data_dir.is_empty() && args.data_dir.len() != args.config.len() {
         let (dirs, configs) = (args.data_dir.len(), args.config.len());
@@ -182,9 +185,9 @@ fn configs(args: &SnapshotRestore) -> Result<Vec<ServerConfig>> {
     let load_one = |(at, path): (usize, &PathBuf)| {
         let mut server = load(path)?;
         if let Some(dir) = args.data_dir.get(at) {
-            server.config.set_data_dir(dir)?;
+            server.set_data_dir(dir)?;
         }
-        let dir = &mut server.config.node.data_dir;
+        let dir = &mut server.node.data_dir;
         if dir.is_relative() && args.data_dir.is_empty() {
             output::note(&format!(
                 "warning: node.data_dir in {} is relative, so the coordinator finds this data only if it starts in the \

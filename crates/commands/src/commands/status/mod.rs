@@ -51,7 +51,7 @@ pub(super) async fn run(context: &Context, args: &Status) -> Result<()> {
         }
     }
     for (id, cause) in survey.stalled_followers() {
-        note(&format!("warning: member {id} has stalled: {cause}"));
+        note(&format!("warning: coordinator {id} has stalled: {cause}"));
     }
     survey.note_tolerance(context);
     match survey.leader() {
@@ -68,7 +68,8 @@ fn no_leader(survey: &Survey, endpoints: &[String]) -> Failure {
     let failure = |message| Failure::new(Exit::Unavailable, message);
     let forming = survey.rows.iter().find_map(|row| Some((row, row.waits_for.as_ref()?)));
     if let Some((row, waits_for)) = forming {
-        let who = row.member_id.map_or_else(|| row.endpoint.clone(), |id| format!("member {id}"));
+        let who =
+            row.member_id.map_or_else(|| row.endpoint.clone(), |id| format!("coordinator {id}"));
         if waits_for.starts_with(SUSPENDED) {
             return failure(format!("no leader has a quorum: {who} waits beside a rival cluster"));
         }
@@ -78,7 +79,7 @@ fn no_leader(survey: &Survey, endpoints: &[String]) -> Failure {
             return failure;
         }
         return failure.hint(
-            "start the members that are missing; `quorate status --wait` waits for the cluster",
+            "start the coordinators that are missing; `quorate status --wait` waits for the cluster",
         );
     }
     if survey.rows.iter().all(|row| row.error.is_some()) {
@@ -119,7 +120,7 @@ fn no_leader(survey: &Survey, endpoints: &[String]) -> Failure {
     }
     failure("no leader has a quorum: an election may be in progress".to_owned())
         .hint("`quorate status --wait` waits until there is a leader")
-        .hint("if this lasts, each member's log names the peers that it cannot reach, and why")
+        .hint("if this lasts, each coordinator's log names the peers that it cannot reach, and why")
 }
 
 /// Names the member with the newest log, if several run. Applied revisions lag after a restart, so they cannot tell.
@@ -131,10 +132,10 @@ fn best_survivor(rows: &[StatusRow]) -> Option<String> {
     let best = survivors.iter().rev().max_by_key(position)?;
     let entries = survivors
         .iter()
-        .filter_map(|row| Some(format!("{} on member {}", row.last_entry()?, row.member_id?)));
+        .filter_map(|row| Some(format!("{} on coordinator {}", row.last_entry()?, row.member_id?)));
     let (id, entries) = (best.member_id?, entries.collect::<Vec<_>>().join(", "));
     (survivors.len() > 1 && survivors.iter().all(|row| row.cluster_id == best.cluster_id)).then(|| {
-        format!("if they are lost for good, recover member {id}, which has the newest log (last entry, as term/index: {entries})")
+        format!("if they are lost for good, recover coordinator {id}, which has the newest log (last entry, as term/index: {entries})")
     })
 }
 
@@ -142,8 +143,8 @@ fn best_survivor(rows: &[StatusRow]) -> Option<String> {
 fn list_unreachable(rows: &[StatusRow]) -> String {
     let silent = rows.iter().filter(|row| !row.runs());
     let named = silent.filter_map(|row| match row.endpoint.as_str() {
-        "" => Some(format!("member {}", row.member_id?)),
-        endpoint => Some(format!("member {} at {endpoint}", row.member_id?)),
+        "" => Some(format!("coordinator {}", row.member_id?)),
+        endpoint => Some(format!("coordinator {} at {endpoint}", row.member_id?)),
     });
     named.collect::<Vec<_>>().join(", ")
 }

@@ -58,8 +58,8 @@ impl Survey {
                     // Another coordinator may have taken the address.
                     let is_it = row.error.is_some() || row.member_id == Some(*id);
                     let other = || match row.member_id {
-                        Some(other) => format!("member {other} responds there"),
-                        None => "a coordinator that is not a member responds there".to_owned(),
+                        Some(other) => format!("coordinator {other} responds there"),
+                        None => "a coordinator that has not joined responds there".to_owned(),
                     };
                     let row =
                         if is_it { row } else { StatusRow::unreachable(&row.endpoint, other()) };
@@ -102,7 +102,7 @@ impl Survey {
         self.rows.iter().filter(move |row| row.member_id == Some(id.get()))
     }
 
-    /// Computes the fault tolerance from the rows, for a leader of an earlier release, which does not report it.
+    /// Computes the fault tolerance from the rows, for when the leader's own count cannot be read.
     fn estimate_redundancy(&self) -> Option<Redundancy> {
         let leader = self.leader().filter(|it| it.stall.is_none() && !self.members.is_empty())?;
         let supports_leader = |row: &StatusRow| {

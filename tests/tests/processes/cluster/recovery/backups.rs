@@ -45,7 +45,7 @@ fn a_restore_with_seeds_accepts_what_a_waiting_seed_left_and_the_others_join() {
     let restore = "quorate snapshot restore backup --config 2.toml --config 1.toml";
     site.start(&format!("{restore} --config 3.toml")).fails(1, "not empty");
     site.start(&format!("{restore} --cluster-id 0123456789abcdef --restore-epoch 1"))
-        .fails(2, "restore one member only");
+        .fails(2, "restore one coordinator only");
     site.succeed(restore);
 
     let _running = [site.serve(1), site.serve(2)];

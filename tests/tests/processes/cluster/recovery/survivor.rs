@@ -45,7 +45,7 @@ fn entries_that_are_not_known_to_be_committed_survive() {
         let rejoin = site.start(&format!("quorate member rejoin --config {machine}.toml"));
         until_blocking("it is added", || rejoin.stderr().contains("start the coordinator"));
         let serving = site.serve(machine);
-        assert_eq!(rejoin.succeeds(), format!("member {machine} is back as a voter\n"));
+        assert_eq!(rejoin.succeeds(), format!("coordinator {machine} is back as a voter\n"));
         serving
     });
     site.await_voters(3, 3);
@@ -114,7 +114,7 @@ fn the_survivor_with_the_newest_log_is_named_and_another_is_refused() {
     let rows: Vec<_> = rows.filter(|row| row["last_log_term"].is_u64()).collect();
     let [voter, behind] = &rows[..] else { panic!("{rows:?}") };
     assert!(voter["last_log_index"].as_u64() > behind["last_log_index"].as_u64());
-    site.start(&status).fails(4, &format!("recover member {},", voter["member_id"]));
+    site.start(&status).fails(4, &format!("recover coordinator {},", voter["member_id"]));
     drop(learner);
     site.start("quorate recover --data-dir data/4 --yes").fails(1, "has a newer log");
 }
@@ -143,7 +143,8 @@ fn what_is_refused_changes_nothing() {
     drop((first, second));
     site.start("quorate recover --config 3.toml").fails(1, "not confirmed");
     site.start("echo no | quorate recover --config 3.toml").fails(1, "not confirmed");
-    site.start("quorate recover --config 2.toml --data-dir data/3").fails(2, "belongs to member 3");
+    site.start("quorate recover --config 2.toml --data-dir data/3")
+        .fails(2, "belongs to coordinator 3");
     site.start("quorate recover --data-dir data/4 --yes").fails(1, "no member's data");
     assert_eq!(fs::read_dir(site.data(4)).unwrap().count(), 1);
     let _running = [site.serve(2), site.serve(3)];
