@@ -8,6 +8,6 @@ mod dataflow;
 mod keys;
 mod operations;
 mod registry;
-mod released;
 mod sessions;
+mod stored;
 mod tour;
