@@ -11,6 +11,7 @@ import argparse
 import contextlib
 import importlib
 import json
+import os
 import pathlib
 import socket
 import subprocess
@@ -27,6 +28,8 @@ from grpc_tools import protoc
 
 HERE = pathlib.Path(__file__).resolve().parent
 PROTO = HERE.parent.parent / "proto"
+# tests/last-manual sets the variable, to run the example of the last release.
+MANUAL = pathlib.Path(os.environ.get("QUORATE_MANUAL", PROTO.parent))
 DEADLINE_S = 10
 READY_WITHIN_S = 60
 SERVICE_CONFIG = PROTO.parent / "config/balancers/grpc-service-config.json"
@@ -214,7 +217,7 @@ class FromProtoFiles(Client, unittest.TestCase):
     make = Stubs
 
     def test_the_first_client_of_the_manual(self):
-        program = (PROTO.parent / "docs/start/grpc.md").read_text().split("```python\n")[1].split("```")[0]
+        program = (MANUAL / "docs/start/grpc.md").read_text().split("```python\n")[1].split("```")[0]
         printed = []
         program = program.replace("127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103", ",".join(ENDPOINTS))
         exec(program.replace('"config/', f'"{PROTO.parent}/config/'), {"print": printed.append})

@@ -22,7 +22,9 @@ from quorate.testing import binary
 
 # Generous: waited for only when something is wrong.
 PATIENCE_S = 180
-PAGES = [pathlib.Path(__file__).parents[3] / f"docs/guides/{name}.md" for name in ("keys", "python")]
+# tests/last-manual sets the variable, to run the examples of the last release.
+MANUAL = pathlib.Path(os.environ.get("QUORATE_MANUAL", pathlib.Path(__file__).parents[3]))
+PAGES = [MANUAL / f"docs/guides/{name}.md" for name in ("keys", "python")]
 MODULES = ["builtin_components", "client", "components", "grants", "network", "sessions", "sharding", "singletons"]
 MODULES += ["sync.client", "sync.sessions", "sync.sharding", "sync.singletons"]
 

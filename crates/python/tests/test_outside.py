@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import os
 import pathlib
 import re
 import shutil
@@ -14,7 +15,8 @@ from test_worker import PATIENCE_S, eventually, running, saved
 
 import quorate
 
-PAGE = pathlib.Path(__file__).parents[3] / "docs/dataflow/workers.md"
+# tests/last-manual sets the variable, to run the examples of the last release.
+PAGE = pathlib.Path(os.environ.get("QUORATE_MANUAL", pathlib.Path(__file__).parents[3])) / "docs/dataflow/workers.md"
 
 
 @pytest.fixture

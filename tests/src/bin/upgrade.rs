@@ -9,7 +9,7 @@ use quorate_tests::{cluster, upgrade::replace_one_by_one};
 /// Replaces the coordinators and workers of a cluster one by one, under load.
 #[derive(Debug, Parser)]
 struct Arguments {
-    /// The binary of the older release; `tests/build-release` builds it and prints its path
+    /// The last release's binary, beside its `shard_counter`; `tests/build-release` builds both and prints this path
     #[arg(long, env = "QUORATE_OLD_BIN")]
     old: PathBuf,
     /// The binary that replaces it [default: the one built beside this program]

@@ -1,21 +1,22 @@
-//! The rolling upgrade test: coordinators and workers of an older release are replaced one by one, under load.
+//! The rolling upgrade test: coordinators and workers of the last release are replaced one by one, under load.
 //!
-//! 1. Under old coordinators, each worker is upgraded and rolled back.
+//! 1. Under old coordinators, a library program of each release starts, and each worker is upgraded and rolled back.
 //! 2. Under mixed workers, each coordinator is upgraded (the first also rolled back). In every mixed state,
 //!    leadership is transferred between all pairs, and each member is killed while it leads. The feature
 //!    level rises after the last upgrade, and not before.
 //! 3. Under new coordinators, the workers are upgraded, with rollbacks in between.
-//! 4. With only new workers, the job's stateful processes are sharded.
+//! 4. The job's stateful processes are sharded, and another old program starts.
 //!
 //! All connections use mutual TLS, with certificates that the old release issued.
 //!
-//! Meanwhile a stateful job runs, and clients write, with and without sessions, and follow the change stream
-//! on every member ([`crate::crash::Load`]). Afterwards nothing acknowledged is lost, the job's counts are
-//! exact, all replicas are equal, and the old release refuses data of a higher level with a message.
+//! Meanwhile the programs and a stateful job run, and clients write, with and without sessions, and follow the change stream
+//! on every member ([`crate::crash::Load`]). Afterwards nothing acknowledged is lost, the counts of the programs and the job
+//! are exact, all replicas are equal, and the old release refuses data of a higher level with a message.
 
 mod job;
 mod leaders;
 mod once;
+mod programs;
 mod tls;
 pub mod worker;
 
@@ -34,6 +35,7 @@ use crate::{
 };
 use job::Job;
 use once::Once;
+use programs::Programs;
 use tls::Tls;
 
 /// Clients that write without a session, and with one.
@@ -69,8 +71,8 @@ const WORKERS_AFTER: &[Replacement] = &[
     ("w3", Shutdown::Kill, Release::New),
     ("w1", Shutdown::Kill, Release::New),
 ];
-/// Once no old worker is left, before and after resharding.
-const WORKERS_NEW: &[Replacement] = &[("w3", Shutdown::Kill, Release::New)];
+/// After resharding.
+const WORKERS_RESHARDED: &[Replacement] = &[("w3", Shutdown::Kill, Release::New)];
 
 /// A worker, how it ends, and the release that replaces it.
 type Replacement = (&'static str, Shutdown, Release);
@@ -91,6 +93,23 @@ enum Release {
 struct Binaries<'a> {
     old: &'a Path,
     new: &'a Path,
+}
+
+/// What uses the cluster while its coordinators are replaced.
+#[derive(Clone, Copy)]
+struct Clients<'a> {
+    load: &'a Load,
+    job: &'a Job<'a>,
+    programs: &'a Programs<'a>,
+}
+
+impl Clients<'_> {
+    /// Waits until the job and the programs have advanced. Returns a summary.
+    fn progress(self) -> Result<String> {
+        let job = self.job.progress()?;
+        let programs = self.programs.progress()?;
+        Ok(format!("acked={}; {job}; {programs}", self.load.acknowledged()))
+    }
 }
 
 impl fmt::Display for Release {
@@ -137,21 +156,26 @@ pub async fn replace_one_by_one(
     let once = Once::start(&cluster, SESSIONS).await?;
     let mut job = Job::start(&cluster, binaries)?;
     let load = Load::start(&cluster, CLIENTS);
+    let mut programs = Programs::new(&cluster, binaries)?;
+    programs.start("old", Release::Old)?;
+    say(programs.start("new", Release::New)?);
     replace_workers(&mut job, WORKERS_BEFORE, say)?;
     job.apply(Release::New)?;
 
-    let kills = mix_coordinators(&mut cluster, (&load, &job), binaries, old_level, say).await?;
+    let clients = Clients { load: &load, job: &job, programs: &programs };
+    let kills = mix_coordinators(&mut cluster, clients, binaries, old_level, say).await?;
     restart(&mut cluster, MemberId(3), new).await?;
     let new_level = wait_raised(&cluster).await?;
-    say(format!("coordinator 3 is new: feature level {new_level}; {}", job.progress()?));
+    say(format!("coordinator 3 is new: feature level {new_level}; {}", clients.progress()?));
 
     job.apply(Release::Old)?;
     job.apply(Release::New)?;
     replace_workers(&mut job, WORKERS_AFTER, say)?;
-    replace_workers(&mut job, WORKERS_NEW, say)?;
     job.reshard(2)?;
     say(format!("resharded: {}", job.progress()?));
-    replace_workers(&mut job, WORKERS_NEW, say)?;
+    replace_workers(&mut job, WORKERS_RESHARDED, say)?;
+    say(programs.start("late-old", Release::Old)?);
+    let programs = programs.end()?;
     let job = job.end().await?;
     load.go_on(WRITES_PER_STEP, &cluster).await?;
     same_states(&mut cluster).await?;
@@ -169,6 +193,7 @@ pub async fn replace_one_by_one(
     say(format!("coordinators: feature level {old_level} -> {new_level}, {report}"));
     say(once);
     say(job);
+    say(programs);
     Ok(())
 }
 
@@ -199,7 +224,7 @@ async fn restart(cluster: &mut Cluster, id: MemberId, binary: &Path) -> Result<(
 /// Returns the number of killed leaders.
 async fn mix_coordinators(
     cluster: &mut Cluster,
-    (load, job): (&Load, &Job<'_>),
+    clients: Clients<'_>,
     binaries: Binaries<'_>,
     level: Level,
     say: &mut impl FnMut(String),
@@ -212,10 +237,10 @@ async fn mix_coordinators(
         releases.insert(id, release);
         let changes = if releases.values().any(|release| matches!(release, Release::New)) {
             kills += u32::try_from(releases.len())?;
-            let changes = leaders::change(cluster, load, binaries, &releases).await;
+            let changes = leaders::change(cluster, clients.load, binaries, &releases).await;
             changes.with_context(|| format!("with the coordinators {releases:?}"))?
         } else {
-            load.go_on(WRITES_PER_STEP, cluster).await?;
+            clients.load.go_on(WRITES_PER_STEP, cluster).await?;
             "rolled back".to_owned()
         };
         let index = same_states(cluster).await?;
@@ -223,9 +248,9 @@ async fn mix_coordinators(
             let status = coordinator.status().await?;
             ensure!(status.level == level, "raised too early: {status:?}");
         }
-        let (acked, job) = (load.acknowledged(), job.progress()?);
+        let progress = clients.progress()?;
         say(format!(
-            "coordinator {id} is {release}: {changes}; same states at {index}, acked={acked}; {job}"
+            "coordinator {id} is {release}: {changes}; same states at {index}, {progress}"
         ));
     }
     Ok(kills)

@@ -3,7 +3,6 @@
 use std::{
     env,
     fs::{self, File},
-    net::SocketAddr,
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
 };
@@ -38,19 +37,11 @@ impl WorkerProcess {
         let file = File::create(&log)?;
         quorate.args(["--output", "json", "worker", "run", "--name", name, "--ttl", ttl]);
         quorate.args(["--components", "components.toml", "--labels", &format!("host={name}")]);
-        quorate.args(["--listen", "127.0.0.1:0", "--metrics", "127.0.0.1:0"]);
+        quorate.args(["--listen", "127.0.0.1:0"]);
         quorate.stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file);
         let worker = Self { child: quorate.spawn()?, log };
         until_ok(|| worker.event("registered")).with_context(|| worker.log())?;
         Ok(worker)
-    }
-
-    /// The address of its metrics.
-    ///
-    /// # Errors
-    /// When it has not printed one.
-    pub fn metrics(&self) -> Result<SocketAddr> {
-        Ok(self.event("shows_metrics")?["address"].as_str().context("no address")?.parse()?)
     }
 
     /// Stops it gracefully (SIGTERM).
