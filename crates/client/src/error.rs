@@ -233,6 +233,11 @@ impl Error {
         Self::without_reason(ErrorKind::Rejected, Code::Unimplemented, message)
     }
 
+    /// The cluster is too old for this library. Nothing was sent.
+    pub(crate) fn level_too_low(message: String) -> Self {
+        Self::of(ErrorKind::Rejected, ErrorDetails::new(Reason::LevelTooLow, message))
+    }
+
     /// A response that cannot be decoded.
     pub(crate) fn unreadable(effect: Effect, error: &ConvertError) -> Self {
         let message = format!("invalid response: {error}");

@@ -1,4 +1,4 @@
-//! Client internals shared with the other Quorate crates. Not part of the released API.
+//! Client internals shared with the other Quorate crates.
 
 use std::{any::Any, fmt, sync::Arc};
 
@@ -27,7 +27,7 @@ pub use crate::{
         endpoint_pool::delay,
         log_limit::LogLimit,
     },
-    cluster::{GetStall, GetStatusWithLog, fault_tolerance, replication_stall, status_with_log},
+    cluster::{GetStall, fault_tolerance, replication_stall},
     connections::links::LinkKeeper,
     dataflow::{
         deployment::{
@@ -58,7 +58,7 @@ pub use crate::{
     sessions::locks::own_session::{lock_in_new_session, lock_in_own_session},
     streams::{
         mirror::{Mirror, Records, Update},
-        views::watch::{ViewWatch, view_filter},
+        views::watch::{load_snapshot, view_filter, watch_from_snapshot},
         watch::filter_problem,
     },
 };

@@ -1,5 +1,8 @@
 //! The client library of Quorate, an embedded, consensus-backed cluster store.
 //!
+//! Programs use it through the crate `quorate`. The items that `quorate` does not export are internal, and
+//! can change in any release.
+//!
 //! [`Client`] calls a cluster through several coordinators, one at a time. It fails over when one
 //! does not respond, backs off when asked to, and gives up at the deadline.
 //!
@@ -21,7 +24,6 @@ pub mod allocations;
 pub mod call;
 pub mod client;
 pub mod cluster;
-mod compat;
 pub mod config;
 pub mod connections;
 pub mod dataflow;
@@ -46,6 +48,7 @@ pub use connections::{FoundConnection, ReportedConnections};
 pub use error::{Error, ErrorKind};
 pub use keys::records::{DeletedRecords, FoundRecord, IntoKey, IntoRange, KeyPage, Page};
 pub use keys::transaction::{Previous, TransactionBuilder, entries};
+pub use keys::value::IntoValue;
 pub use quorate_proto::{
     Reason, WriteOutcome,
     convert::{Consistency, Header, NetworkNumbers, ResumeToken, Start, WatchEvent, WatchedChange},
@@ -60,5 +63,3 @@ pub use sessions::locks::{Leader, LeaderWatch, Leadership, Lock, LockError, Lock
 pub use sessions::session::{Session, SessionLoss, SessionOptions};
 pub use streams::watch::{Position, Watch, WatchOptions};
 pub use tonic::Code;
-
-pub use compat::flow_options::{self, FlowOptions};

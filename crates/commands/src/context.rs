@@ -84,17 +84,6 @@ impl Context {
     pub(crate) fn explain(&self, error: &Error) -> anyhow::Error {
         explain(error, &self.global.endpoints).into()
     }
-
-    /// Like [`Self::explain`], for a service that coordinators of earlier releases lack.
-    pub(crate) fn explain_new(&self, error: &Error, feature: &str, level: u8) -> anyhow::Error {
-        if error.code() != quorate_client::Code::Unimplemented {
-            return self.explain(error);
-        }
-        let endpoint = error.endpoint().map_or("the endpoint".to_owned(), ToString::to_string);
-        Failure::rejected(format!("{endpoint} has no {feature}: they need feature level {level}"))
-            .hint("upgrade all coordinators; `quorate status` shows their versions")
-            .into()
-    }
 }
 
 /// Reads the certificates that the options name.

@@ -52,7 +52,7 @@ fn advice(error: &Error) -> Option<String> {
             format!("the history begins at revision {oldest}: start there with --from {oldest}")
         }),
         Reason::InvalidField if error.rule().starts_with("unknown kind") => Some(
-            "this kind needs a newer coordinator: upgrade the cluster, or use a list with --watch"
+            "this kind needs a newer coordinator: upgrade the coordinators"
                 .to_owned(),
         ),
         Reason::Overloaded => {

@@ -12,7 +12,6 @@ mod args;
 mod bench;
 mod build_profile;
 mod commands;
-mod compat;
 mod context;
 mod descriptors;
 mod dev;

@@ -9,7 +9,7 @@ use quorate_client::{
     MemberStatus, Response,
     access::{quotas::Quota, security::Security},
     cluster::{roster, vitals::vitals},
-    internal::{fault_tolerance, replication_stall, status_with_log, token_uses},
+    internal::{fault_tolerance, replication_stall, token_uses},
 };
 use quorate_core::MemberId;
 use quorate_proto::v1::{FaultTolerance, ListTokenUsesResponse, MemberRole, MemberVitals};
@@ -40,7 +40,6 @@ impl Probe {
             let stall = replication_stall(&self.0, endpoint).timeout(timeout).into_future();
             match tokio::join!(self.status(endpoint, timeout), quotas, stall) {
                 (Ok(answer), quotas, stall) => {
-                    // Coordinators of earlier releases have no quotas, and report no stall.
                     let store = quotas.ok().and_then(|all| all.value.into_iter().next());
                     let stall = stall.ok().and_then(|it| it.value);
                     StatusRow { stall, ..row(endpoint, answer, store.as_ref()) }
@@ -51,20 +50,20 @@ impl Probe {
         join_all(asked).await
     }
 
-    /// Fetches the status of the coordinator at `endpoint`, and the term of its last log entry.
+    /// Fetches the status of the coordinator at `endpoint`.
     async fn status(
         &self,
         endpoint: &Endpoint,
         timeout: Duration,
-    ) -> Result<Response<(MemberStatus, Option<u64>)>, Error> {
-        status_with_log(&self.0, endpoint).timeout(timeout).await
+    ) -> Result<Response<MemberStatus>, Error> {
+        self.0.status(endpoint).timeout(timeout).await
     }
 
     /// Returns the leader's last contact with each other member, or `None` if it does not respond.
     /// The leader must be the first endpoint.
     pub(crate) async fn contacts(&self, timeout: Duration) -> Option<Vec<MemberContact>> {
         let status = self.status(self.0.endpoints().first()?, timeout).await;
-        Some(status.ok()?.value.0.contacts)
+        Some(status.ok()?.value.contacts)
     }
 
     /// Returns the members that the coordinator at `endpoint` knows of. Needs no quorum.
@@ -74,7 +73,6 @@ impl Probe {
     }
 
     /// Returns the members that the coordinator at `endpoint` knows to have stopped gracefully.
-    /// Older releases do not report them.
     pub(crate) async fn stopped(&self, endpoint: &str, timeout: Duration) -> Option<Vec<MemberId>> {
         let call = roster::stopped(&self.0).via(self.find(endpoint)?).local();
         Some(call.timeout(timeout).await.ok()?.value)
@@ -139,12 +137,8 @@ fn fill(row: &mut StatusRow, vitals: &MemberVitals) {
     (row.applied_index, row.revision) = (Some(vitals.applied_index), Some(vitals.revision));
 }
 
-fn row(
-    endpoint: &Endpoint,
-    answer: Response<(MemberStatus, Option<u64>)>,
-    store: Option<&Quota>,
-) -> StatusRow {
-    let (header, (status, last_log_term)) = (answer.header, answer.value);
+fn row(endpoint: &Endpoint, answer: Response<MemberStatus>, store: Option<&Quota>) -> StatusRow {
+    let Response { header, value: status } = answer;
     if !status.waits_for.is_empty() {
         return StatusRow {
             // With seeds, it has no id yet.
@@ -164,7 +158,7 @@ fn row(
         term: Some(header.term.get()),
         leader_id: status.leader.map(|leader| leader.get()),
         applied_index: Some(status.applied_index.get()),
-        last_log_term,
+        last_log_term: status.last_log_term,
         last_log_index: Some(status.last_log_index.get()),
         revision: Some(header.revision.get()),
         cluster_id: Some(header.cluster_id.to_string()),

@@ -50,7 +50,7 @@ pub(crate) async fn apply_once(
 /// Reads the current definition, only for warnings. Errors are ignored: the network may not exist
 /// yet, and the apply reports any other error.
 async fn current(client: &Client, name: &Name) -> Option<NetworkDefinition> {
-    Some(client.get_definition(name).or_in_steps().await.ok()?.value)
+    Some(client.get_definition(name).await.ok()?.value)
 }
 
 async fn finish(

@@ -1,9 +1,7 @@
 //! Maps Rust errors to the exceptions of `quorate/errors.py`.
 
 use pyo3::{intern, prelude::*, sync::PyOnceLock};
-use quorate_client::{
-    AcquireError, Error, ErrorKind, LockError, WriteOutcome, flow_options::NotApplied,
-};
+use quorate_client::{AcquireError, Error, ErrorKind, LockError, WriteOutcome};
 use quorate_worker::{CallerError, RequestError, WorkerError};
 
 /// An error that is built without the GIL and converted into a Python exception later.
@@ -70,16 +68,6 @@ impl From<quorate::Error> for CallError {
             quorate::Error::Invalid(_) => Self::new("Rejected", error),
             _ => Self::new("Unavailable", error),
         }
-    }
-}
-
-impl From<NotApplied> for CallError {
-    fn from(NotApplied { error, options_stay, .. }: NotApplied) -> Self {
-        let mut trouble = Self::from(error);
-        if let Some(why) = options_stay {
-            trouble.message += &format!(" (workers keep the new options: {why})");
-        }
-        trouble
     }
 }
 

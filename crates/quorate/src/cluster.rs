@@ -16,10 +16,6 @@ pub use quorate_client::{
         definition::{AppliedDefinition, PlannedDefinition},
         scale::ScaleOutcome,
     },
-    flow_options::{
-        EdgeOptions as FlowEdgeOptions, EdgeShare as FlowEdgeShare, FlowOptions, NotApplied,
-        ProcessOptions as FlowProcessOptions,
-    },
     registry::{
         policies::Hold,
         shard_sets::{ChangedShardSet, ShardSetOptions, ShardSetSummary},

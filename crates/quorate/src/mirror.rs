@@ -1,8 +1,8 @@
 //! A local copy of the records that match a filter, kept current by a watch.
 
 use quorate_client::{
-    Client, Error,
-    internal::{Mirror, Successor, Update, ViewWatch},
+    Client, Error, Watch,
+    internal::{Mirror, Successor, Update, load_snapshot, watch_from_snapshot},
 };
 use quorate_core::{Filter, Key, Record, Revision};
 use tokio::time::{Instant, sleep_until};
@@ -17,7 +17,7 @@ pub(crate) type Changed = Vec<(Key, Option<Record>)>;
 pub(crate) struct LiveMirror {
     client: Client,
     filter: Filter,
-    watch: ViewWatch,
+    watch: Watch,
     mirror: Mirror,
     revision: Revision,
     retry_at: Option<Instant>,
@@ -26,9 +26,9 @@ pub(crate) struct LiveMirror {
 impl LiveMirror {
     /// Loads the records.
     pub(crate) async fn open(client: &Client, filter: Filter) -> Result<Self, Error> {
-        let mut watch = ViewWatch::new(client, filter.clone());
+        let mut watch = watch_from_snapshot(client, filter.clone());
         let mut mirror = Mirror::default();
-        let revision = watch.load(&mut mirror).await?;
+        let revision = load_snapshot(&mut watch, &mut mirror).await?;
         Ok(Self { client: client.clone(), filter, watch, mirror, revision, retry_at: None })
     }
 
@@ -78,7 +78,7 @@ impl LiveMirror {
             if let Some(successor) = Successor::seen_by(&self.client) {
                 self.client = successor.client(&self.client);
             }
-            self.watch = ViewWatch::new(&self.client, self.filter.clone());
+            self.watch = watch_from_snapshot(&self.client, self.filter.clone());
             self.mirror.reset_snapshot();
         }
     }

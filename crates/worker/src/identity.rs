@@ -5,18 +5,12 @@
 //! output (which may hold a timestamp) nor on which keyed target produced it.
 //!
 //! An id names its scheme in its low bits and outputs follow their parent, so a message keeps one scheme wherever it is
-//! redelivered. Sources and callers choose stable ids only while every known worker understands them.
+//! redelivered. The first scheme remains for stored messages, and for a source whose stored offset has no salt: what it
+//! replays must have the ids that its deduplication records name.
 
-use std::collections::BTreeMap;
-
-use quorate_client::{Client, Error};
-pub(crate) use quorate_core::internal::PROTOCOL_LABEL;
-use quorate_core::registry::component::names_components;
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::message::{MessageId, Origin};
-
-type Labels = BTreeMap<String, String>;
 
 const SCHEME_MASK: u128 = 0xffff_ffff;
 const STABLE: u128 = 2;
@@ -54,15 +48,4 @@ impl Origin {
     pub(crate) fn is_retry(&self) -> bool {
         self.source & RETRIED == RETRIED
     }
-}
-
-/// Whether the cluster has no worker of release 0.1.
-pub(crate) async fn all_workers_are_current(client: &Client) -> Result<bool, Error> {
-    let workers = client.list_workers().await?.value;
-    let mut labels = workers.iter().map(|found| &found.worker.value.labels);
-    Ok(labels.all(|labels| is_current(labels) || !names_components(labels)))
-}
-
-pub(crate) fn is_current(labels: &Labels) -> bool {
-    labels.contains_key(PROTOCOL_LABEL.0)
 }

@@ -8,6 +8,8 @@
 //! reason. Its sender retains it until all its downstream messages are finished, and redelivers it
 //! only if the receiving process has restarted. [`flow`] describes the protocol.
 //!
+//! The items that `quorate::worker` does not export are internal, and can change in any release.
+//!
 //! This crate must know the coordinators only through the client library.
 
 mod caller;
@@ -37,7 +39,7 @@ mod testing;
 
 use quorate_platform::backoff;
 
-/// For the `quorate` command and the Python package only. Not part of the released API.
+/// For the `quorate` command and the Python package only.
 #[doc(hidden)]
 pub mod internal {
     pub use crate::{
@@ -51,7 +53,7 @@ pub mod internal {
         problems::{ReportedProblem, reported_lag, reported_problems},
         process::{Hosting, start_failure},
         source::{Lag, Rewind},
-        suspension::{Journal, outdated_workers},
+        suspension::Journal,
     };
 }
 

@@ -183,9 +183,7 @@ impl ProcessStore {
             };
             match (&mut fence, error.reason()) {
                 (_, Some(Reason::LimitExceeded | Reason::InvalidField)) => return Err(error),
-                // A cluster below feature level 9 has no entries with a time to live.
-                (_, Some(Reason::LevelTooLow)) => return Err(error),
-                _ if error.code() == Code::Unimplemented => return Err(error),
+
                 (_, Some(Reason::QuotaExceeded)) if !waits_for_space => return Err(error),
                 (Fence::Partition(partition), Some(Reason::StaleEpoch)) => {
                     next_epoch(partition).await

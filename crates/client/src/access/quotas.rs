@@ -32,8 +32,7 @@ pub struct Quota {
     pub prefix: String,
     /// Bytes in use, including the overhead of each record.
     pub used_bytes: u64,
-    /// The limit. `None` if the store has no quota yet, because the cluster is below feature level
-    /// 8.
+    /// The limit. `None` if the store has no quota yet.
     pub bytes_max: Option<u64>,
     /// The member whose memory determines the quota. `None` if the quota was set explicitly.
     pub derived_from: Option<MemberId>,

@@ -319,7 +319,7 @@ impl<'a> Attempts<'a> {
         }
     }
 
-    /// Finds out who has responded with a bare `UNIMPLEMENTED`: a coordinator of an earlier release, or a proxy without a
+    /// Finds out who has responded with a bare `UNIMPLEMENTED`: a coordinator that lacks the call, or a proxy without a
     /// route. Only a coordinator serves a probe. The call is then repeated, since the route may have just come back.
     async fn confirm_unimplemented(
         &self,
@@ -337,7 +337,7 @@ impl<'a> Attempts<'a> {
 
         match self.send(connection, end, exchange).await {
             Err(error) if error.is_unrouted() => Err(Error::unimplemented(
-                "the coordinator does not serve this call: it needs a later release",
+                "the coordinator does not serve this call: upgrade the coordinators",
             )),
             result => result,
         }

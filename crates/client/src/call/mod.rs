@@ -279,6 +279,11 @@ impl<O: Operation> Call<O> {
         })
     }
 
+    /// Returns the call's timeout, which is the client's unless it has its own.
+    pub(crate) fn time_limit(&self) -> Duration {
+        self.options.timeout.unwrap_or(self.client.config().timeout)
+    }
+
     /// Copies this call's timeout, endpoint, consistency and reason to `step`.
     pub(crate) fn step<S>(&self, step: Call<S>) -> Call<S> {
         Call { options: self.options.clone(), ..step }

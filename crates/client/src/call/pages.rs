@@ -1,7 +1,7 @@
 //! Reads a list in pages at one revision (`ListService`), and joins them.
 //!
 //! Each page is a call with its own retries, so a listing continues on another coordinator. If its
-//! revision expires, it restarts. The list's own RPC is the fallback for an older coordinator, and
+//! revision expires, it restarts. The list's own RPC is the fallback
 //! for a listing that keeps expiring. If that RPC needs several calls and the store changes between
 //! them, the list comes from the snapshot of a watch (`snapshot_read`).
 //!
@@ -14,7 +14,7 @@ use quorate_proto::{
     v1::{self, list_page_request, list_page_response, list_service_client::ListServiceClient},
 };
 use tokio::time::Instant;
-use tonic::{Code, Status};
+use tonic::Status;
 
 use super::{Call, Carried, Operation, Response, Safety, snapshot_read};
 use crate::{
@@ -180,7 +180,6 @@ async fn at_one_revision<O: Operation<Answer: Paged<O::Request>>>(
 ) -> Result<Option<Response<O::Output>>, Error> {
     for _ in 0..STARTS_MAX {
         match join(call, items_max).await {
-            Err(error) if error.code() == Code::Unimplemented => return Ok(None),
             Err(error) if error.reason() == Some(Reason::Compacted) => {}
             result => return result.map(Some),
         }

@@ -5,8 +5,8 @@
 //! callers <-- by id <-- responses, batched in one message <----------+
 //! ```
 //!
-//! Each connection has one such stream, opened on first use. Unary RPCs are used instead for
-//! coordinators of the first release, which lack the stream, and for large requests, which would
+//! Each connection has one such stream, opened on first use. Unary RPCs are used instead
+//! behind a proxy that has no route for the stream, and for large requests, which would
 //! cause head-of-line blocking. With a coordinator in this process, the stream carries the messages
 //! without encoding them.
 //!
@@ -238,7 +238,7 @@ struct Stream {
     connected: Option<oneshot::Receiver<()>>,
     responses: Responses,
     in_flight: BTreeMap<u64, oneshot::Sender<CallResult>>,
-    /// The requests that were sent before the first response, in case the coordinator lacks the stream.
+    /// The requests that were sent before the first response, in case a proxy has no route for the stream.
     unconfirmed: Option<BTreeMap<u64, AnyRequest>>,
     last_id: u64,
     bytes_left: usize,

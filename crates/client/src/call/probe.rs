@@ -148,7 +148,7 @@ impl Probe<'_> {
         }
     }
 
-    /// Sends one probe. Every release serves it.
+    /// Sends one probe.
     pub(super) async fn send(self, connection: &Arc<Connection>) -> Result<(), Error> {
         let message = Count::nothing().request(Carried { read: self.read, context: None });
         let mut request = tonic::Request::new(message);

@@ -1,6 +1,7 @@
 //! Coordinator status, membership and leadership.
 
 pub mod alerts;
+pub(crate) mod level;
 pub mod roster;
 pub mod snapshot;
 pub mod vitals;
@@ -105,6 +106,7 @@ impl Role {
 
 /// A coordinator's own status. Its id, term and revision are in the response header.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct MemberStatus {
     /// The cluster's name.
     pub cluster_name: String,
@@ -118,6 +120,8 @@ pub struct MemberStatus {
     pub applied_index: LogIndex,
     /// The index of the last entry in the log.
     pub last_log_index: LogIndex,
+    /// The term of that entry, if the coordinator has a log.
+    pub last_log_term: Option<u64>,
     /// The last log index covered by the newest checkpoint (Raft snapshot), or 0 if there is none.
     pub checkpoint_index: LogIndex,
     /// The oldest revision from which a watch can start.
@@ -158,30 +162,6 @@ impl From<v1::MemberContact> for MemberContact {
             silent: contact.silent_ms.map(Duration::from_millis),
             lost: contact.lost,
         }
-    }
-}
-
-/// Like [`Client::status`], with the term of the last log entry. Releases before 0.4.0 do not report it.
-pub fn status_with_log(client: &Client, endpoint: &Endpoint) -> Call<GetStatusWithLog> {
-    Call::new(client, GetStatusWithLog).via(endpoint)
-}
-
-/// See [`status_with_log`].
-#[derive(Debug, Clone)]
-#[non_exhaustive]
-pub struct GetStatusWithLog;
-
-impl Operation for GetStatusWithLog {
-    type Output = (MemberStatus, Option<u64>);
-    rpc!(Probe, cluster_service_client::ClusterServiceClient.status(StatusRequest) -> StatusResponse);
-
-    fn request(&self, carried: Carried) -> v1::StatusRequest {
-        GetStatus.request(carried)
-    }
-
-    fn read(&self, answer: v1::StatusResponse) -> Result<Self::Output, ConvertError> {
-        let term = answer.last_log_term;
-        Ok((GetStatus.read(answer)?, term))
     }
 }
 
@@ -270,6 +250,7 @@ impl Operation for GetStatus {
             leader: member_id(answer.leader_id),
             applied_index: LogIndex(answer.applied_index),
             last_log_index: LogIndex(answer.last_log_index),
+            last_log_term: answer.last_log_term,
             checkpoint_index: LogIndex(answer.checkpoint_index),
             oldest_revision: Revision(answer.oldest_revision),
             state_hash: StateHash(answer.state_hash),
@@ -354,7 +335,7 @@ impl Member {
             v1::MemberState::Learner => MemberState::Learner,
             v1::MemberState::Joining => MemberState::Joining,
             v1::MemberState::Removed => MemberState::Removed,
-            // Sent by an older coordinator that has no member states.
+            // A state that this build does not know.
             v1::MemberState::Unspecified if member.voter => MemberState::Voter,
             v1::MemberState::Unspecified => MemberState::Learner,
         };

@@ -1,4 +1,4 @@
-//! Calls of `RosterService`. Not part of the released API.
+//! Calls of `RosterService`.
 
 use quorate_core::MemberId;
 use quorate_proto::{ConvertError, v1};

@@ -1,4 +1,4 @@
-//! The health of all members, as reported by one coordinator. Not part of the released API.
+//! The health of all members, as reported by one coordinator.
 //!
 //! It is the only way to see a member that has no client address.
 

@@ -27,7 +27,6 @@ use tokio::{
 use crate::{
     call::{Call, Carried, Operation, Write, log_limit::LogLimit, rpc},
     client::Client,
-    registry::ownership::calls::if_supported,
     streams::{mirror::Mirror, watch::WatchOptions},
 };
 
@@ -37,14 +36,13 @@ const PAUSE: Duration = Duration::from_millis(200);
 const REPEAT_AFTER: Duration = Duration::from_secs(1);
 /// How long a broken link must work before it is reported up, so that one that breaks on every use costs no writes.
 const STEADY_AFTER: Duration = Duration::from_secs(1);
-/// The minimum interval between reports that change only the error, and between tries of a cluster that has no links.
+/// The minimum interval between reports that change only the error.
 /// Also how long a success waits for its link's record.
 const RARELY: Duration = Duration::from_secs(10);
 
 impl Client {
     /// Reports what the worker of `session` observes of its links, at most 1,000 at a time. A report covers all connections
     /// on its link. Follow the links with a watch by worker for [`Kind::Link`], and repeat a report until its record shows it.
-    /// Needs feature level 10.
     pub fn report_links(
         &self,
         session: impl Into<SessionId>,
@@ -82,18 +80,12 @@ impl Operation for ReportLinks {
 /// The links of one worker under one session. A background task follows them and reports on them until this is dropped.
 #[derive(Debug)]
 pub struct LinkKeeper {
-    view: watch::Receiver<View>,
+    view: watch::Receiver<Records>,
     observed: Arc<Observed>,
     task: JoinHandle<()>,
 }
 
 type Records = BTreeMap<LinkId, Arc<Link>>;
-
-#[derive(Debug, Default)]
-struct View {
-    is_unsupported: bool,
-    links: Records,
-}
 
 #[derive(Debug, Default)]
 struct Observed {
@@ -115,34 +107,28 @@ impl LinkKeeper {
     /// Starts to follow the links of a registered worker.
     #[must_use]
     pub fn start(client: &Client, worker: &Name, session: SessionId) -> Self {
-        let ((sender, view), observed) = (watch::channel(View::default()), Arc::default());
+        let ((sender, view), observed) = (watch::channel(Records::new()), Arc::default());
         let (client, worker) = (client.clone(), worker.clone());
         let task = Task { client, worker, session, view: sender, observed: Arc::clone(&observed) };
         Self { view, observed, task: tokio::spawn(inherit(task.run())) }
     }
 
-    /// Waits until the links have changed, or whether the cluster has any. Cancel safe.
+    /// Waits until the links have changed. Cancel safe.
     pub async fn changed(&mut self) {
         if self.view.changed().await.is_err() {
             std::future::pending().await
         }
     }
 
-    /// Returns whether the cluster is known to be below feature level 10.
-    #[must_use]
-    pub fn is_unsupported(&self) -> bool {
-        self.view.borrow().is_unsupported
-    }
-
     /// Returns the links from and to the worker.
     #[must_use]
     pub fn links(&self) -> BTreeMap<LinkId, Arc<Link>> {
-        self.view.borrow().links.clone()
+        self.view.borrow().clone()
     }
 
     /// Sets what the worker observes of a link in an epoch, by default the current one.
     pub fn observe(&self, id: &LinkId, epoch: Option<Epoch>, seen: ConnectionObservation) {
-        let current = self.view.borrow().links.get(id).map(|it| it.epoch);
+        let current = self.view.borrow().get(id).map(|it| it.epoch);
         if epoch.is_some() && epoch < current {
             return;
         }
@@ -172,35 +158,12 @@ struct Task {
     client: Client,
     worker: Name,
     session: SessionId,
-    view: watch::Sender<View>,
+    view: watch::Sender<Records>,
     observed: Arc<Observed>,
 }
 
 impl Task {
     async fn run(self) {
-        let mut log = LogLimit::default();
-        loop {
-            match if_supported(
-                &self.client,
-                ReportLinks { session: self.session, reports: Vec::new() },
-            )
-            .await
-            {
-                Ok(true) => break,
-                Ok(false) => {
-                    self.view
-                        .send_if_modified(|it| !std::mem::replace(&mut it.is_unsupported, true));
-                    sleep(RARELY).await;
-                }
-                Err(error) if error.reason() == Some(Reason::SessionExpired) => return,
-                Err(error) if log.is_due() => {
-                    log::warn!(%error, "cannot report on links; retrying")
-                }
-                Err(_) => {}
-            }
-            sleep(PAUSE).await;
-        }
-        self.view.send_modify(|it| it.is_unsupported = false);
         tokio::select! {
             biased;
             never = self.follow() => match never {},
@@ -233,9 +196,8 @@ impl Task {
                     changes.extend(key.id::<Link>().map(|id| (id, after.cloned())))
                 });
                 if !changes.is_empty() {
-                    self.view.send_modify(|view| {
-                        changes.into_iter().for_each(|it| self.take(&mut view.links, it))
-                    });
+                    self.view
+                        .send_modify(|view| changes.into_iter().for_each(|it| self.take(view, it)));
                     self.observed.changed.notify_one();
                 }
             };
@@ -287,7 +249,7 @@ impl Task {
     fn due(&self, now: Instant) -> (Vec<LinkReport>, bool) {
         let (view, mut reports, mut is_settled) = (self.view.borrow(), Vec::new(), true);
         self.observed.all.lock().retain(|id, own| {
-            let Some(link) = view.links.get(id) else {
+            let Some(link) = view.get(id) else {
                 // An error is likelier to be about a link that has gone, and must not break its successor.
                 let wait =
                     if own.seen == ConnectionObservation::Up { RARELY } else { REPEAT_AFTER };

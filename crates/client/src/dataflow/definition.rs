@@ -34,9 +34,6 @@ impl Client {
     /// If the change affects messages in flight, the cluster first holds the sources and lets those messages finish. The
     /// call waits for that as long as its timeout allows, and then succeeds with [`AppliedDefinition::is_pending`]. The
     /// cluster completes the change without the caller; repeat the call to wait again.
-    ///
-    /// A cluster below feature level 8 may reject this call and the other two of this module. To support
-    /// such clusters, finish the call with `or_in_steps`.
     pub fn apply_definition(
         &self,
         name: &Name,
@@ -91,8 +88,7 @@ pub struct AppliedDefinition {
     pub network: NetworkNumbers,
     /// Whether the options changed.
     pub options_changed: bool,
-    /// False if `or_in_steps` had to write the options separately.
-    pub atomic: bool,
+
     /// Whether the change is accepted but waits for the network to drain. If so, the other fields
     /// describe the planned result.
     pub is_pending: bool,
@@ -126,7 +122,6 @@ impl Operation for ApplyDefinition {
             outcome: apply_outcome(answer.outcome)?,
             network: numbers(answer.network, "network")?,
             options_changed: answer.options_changed,
-            atomic: true,
             is_pending: answer.pending,
             warning: Some(answer.warning).filter(|it| !it.is_empty()),
         })

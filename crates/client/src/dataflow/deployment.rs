@@ -11,7 +11,6 @@ use crate::{
     Client, Error, ErrorKind, Response,
     call::{Call, Carried, Operation, Read, rpc},
     dataflow::definition::{AppliedDefinition, GetDefinition, NetworkDefinition},
-    flow_options::NotApplied,
 };
 
 /// A drain without progress for this long has stalled. Longer than it takes to replace a lost worker.
@@ -32,14 +31,14 @@ pub enum Waited {
     Failed(String),
 }
 
-/// Reads a definition with its status. The status is None if the coordinator is older than 0.3.
+/// Reads a definition with its status.
 #[derive(Debug, Clone)]
 struct GetStatus(GetDefinition);
 
 impl Read for GetStatus {}
 
 impl Operation for GetStatus {
-    type Output = (NetworkDefinition, Option<v1::DeploymentStatus>);
+    type Output = (NetworkDefinition, v1::DeploymentStatus);
     rpc!(
         Read,
         definition_service_client::DefinitionServiceClient.get(GetNetworkRequest)
@@ -51,7 +50,7 @@ impl Operation for GetStatus {
     }
 
     fn read(&self, mut answer: Self::Answer) -> Result<Self::Output, ConvertError> {
-        let status = answer.status.take();
+        let status = answer.status.take().ok_or_else(|| ConvertError::new("status", "required"))?;
         Ok((self.0.read(answer)?, status))
     }
 }
@@ -60,20 +59,14 @@ fn get(client: &Client, name: &Name) -> Call<GetStatus> {
     Call::new(client, GetStatus(GetDefinition { name: name.clone() }))
 }
 
-/// Returns a network's deployment status, or `None` if the network does not exist or the
-/// coordinator is too old to report it.
+/// Returns a network's deployment status, or `None` if the network does not exist.
 ///
 /// # Errors
 /// Fails if the cluster is unavailable or denies the read.
 pub async fn status(client: &Client, name: &Name) -> Result<Option<v1::DeploymentStatus>, Error> {
     match get(client, name).await {
-        Err(error)
-            if error.kind() == ErrorKind::NotFound
-                || error.code() == crate::Code::Unimplemented =>
-        {
-            Ok(None)
-        }
-        found => Ok(found?.value.1),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        found => Ok(Some(found?.value.1)),
     }
 }
 
@@ -86,10 +79,10 @@ pub async fn submit(
     name: &Name,
     definition: &NetworkDefinition,
     force: bool,
-) -> Result<Response<AppliedDefinition>, NotApplied> {
+) -> Result<Response<AppliedDefinition>, Error> {
     let mut call = client.apply_definition(name, definition.clone());
     (call.operation.force, call.operation.no_wait) = (force, true);
-    call.or_in_steps().await
+    call.await
 }
 
 /// Waits until a submitted definition is in effect, and updates `applied`. `report` receives
@@ -153,9 +146,7 @@ async fn follow(
             Err(error) if error.is_retryable() && progress.1.elapsed() < STALLED_AFTER => continue,
             found => found?,
         };
-        let Some(status) = &found.value.1 else {
-            return Ok(Waited::Failed("a coordinator is older than version 0.3".into()));
-        };
+        let status = &found.value.1;
         if let Some(waited) = check(&found, status) {
             return Ok(waited);
         }
@@ -193,7 +184,7 @@ pub async fn submit_once(
     name: &Name,
     definition: &NetworkDefinition,
     rollback: bool,
-) -> Result<Option<Response<AppliedDefinition>>, NotApplied> {
+) -> Result<Option<Response<AppliedDefinition>>, Error> {
     let mut spec = definition.spec.clone();
     spec.canonicalize();
     let key = format!(
@@ -217,7 +208,7 @@ pub async fn submit_once(
 
 /// Returns whether the network has no pending change and applying `definition` would change it.
 pub async fn is_outdated(client: &Client, name: &Name, definition: &NetworkDefinition) -> bool {
-    let planned = client.plan_definition(name, definition.clone(), Vec::new()).or_in_steps().await;
+    let planned = client.plan_definition(name, definition.clone(), Vec::new()).await;
     planned.is_ok_and(|it| {
         it.value.options_changed || it.value.plan.outcome != ApplyOutcome::Unchanged
     }) && !status(client, name).await.is_ok_and(|it| it.is_some_and(|it| it.pending_revision > 0))

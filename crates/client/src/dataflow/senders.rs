@@ -1,6 +1,4 @@
-//! The calls with which senders and workers authorize their links. Not part of the released API.
-//!
-//! Coordinators of release 0.1 fail them all with the code `UNIMPLEMENTED`.
+//! The calls with which senders and workers authorize their links.
 
 use bytes::Bytes;
 use quorate_core::{Name, SessionId};

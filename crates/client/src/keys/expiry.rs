@@ -1,4 +1,4 @@
-//! Entries with a time to live (TTL). They require feature level 9.
+//! Entries with a time to live (TTL).
 //!
 //! The leader deletes such an entry once its TTL has passed since the put; until then it can be read.
 //! Leader changes and restarts do not prolong it. A later put replaces the TTL, or removes it if it
@@ -23,7 +23,7 @@ impl Client {
 }
 
 impl Call<Put> {
-    /// Makes the entry [expire](crate::expiry) after `ttl`: at most 100 years, and rounded up to
+    /// Makes the entry [expire](crate::keys::expiry) after `ttl`: at most 100 years, and rounded up to
     /// at least a millisecond.
     pub fn ttl(self, ttl: Duration) -> Call<PutExpiring> {
         let put = PutExpiring { put: self.operation.clone(), ttl_ms: ttl_ms(ttl) };

@@ -17,6 +17,7 @@ use crate::{
     keys::{
         expiry::{CommitExpiring, ttl_ms},
         records::{IntoKey, IntoRange},
+        value::IntoValue,
     },
     registry::ownership::FencedWrites,
 };
@@ -105,8 +106,8 @@ impl TransactionBuilder {
     }
 
     /// Requires that `target` exists and has this value.
-    pub fn when_value(self, target: impl IntoRange, value: impl Into<Bytes>) -> Self {
-        self.when(target, Test::Value(value.into()))
+    pub fn when_value(self, target: impl IntoRange, value: impl IntoValue) -> Self {
+        self.when(target, Test::Value(value.into_value()))
     }
 
     /// Requires that a session is alive. Otherwise neither branch runs, and the call fails with
@@ -123,7 +124,7 @@ impl TransactionBuilder {
         self
     }
 
-    /// Like [`guard_partition`](Self::guard_partition), with the epoch's [token](Epoch::token). It needs feature level 12.
+    /// Like [`guard_partition`](Self::guard_partition), with the epoch's [token](Epoch::token).
     pub fn guard_token(mut self, id: PartitionId, token: i64) -> Self {
         self.transaction.guards.push(Guard::Token { id, token });
         self
@@ -135,13 +136,13 @@ impl TransactionBuilder {
     }
 
     /// Writes an entry.
-    pub fn put(self, key: impl IntoKey, value: impl Into<Bytes>) -> Self {
+    pub fn put(self, key: impl IntoKey, value: impl IntoValue) -> Self {
         self.put_with(key, value, Previous::Omit)
     }
 
     /// Writes an entry or a setting. `previous` selects whether the previous record is returned.
-    pub fn put_with(self, key: impl IntoKey, value: impl Into<Bytes>, previous: Previous) -> Self {
-        let (key, value) = (key.into_key(), value.into());
+    pub fn put_with(self, key: impl IntoKey, value: impl IntoValue, previous: Previous) -> Self {
+        let (key, value) = (key.into_key(), value.into_value());
         let record = put_record(&key, value);
         self.step(Step::Put { key, record, return_previous: previous == Previous::Return })
     }
@@ -150,15 +151,15 @@ impl TransactionBuilder {
     pub fn put_bound(
         self,
         key: impl IntoKey,
-        value: impl Into<Bytes>,
+        value: impl IntoValue,
         session: impl Into<SessionId>,
     ) -> Self {
-        let entry = Entry { value: value.into(), session: Some(session.into()) };
+        let entry = Entry { value: value.into_value(), session: Some(session.into()) };
         let (key, record) = (key.into_key(), Record::Entry(entry));
         self.step(Step::Put { key, record, return_previous: false })
     }
 
-    /// Makes the entry of the preceding put [expire](crate::expiry) after `ttl`. If the branch's last
+    /// Makes the entry of the preceding put [expire](crate::keys::expiry) after `ttl`. If the branch's last
     /// operation is not the put of an entry, the commit is rejected.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         let (steps, ttls) = match self.branch {

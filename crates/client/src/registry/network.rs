@@ -49,8 +49,7 @@ impl Client {
         Call::new(self, ListNetworks)
     }
 
-    /// Deletes a network with its partitions and their connections, at one revision. From feature
-    /// level 8, that includes its options.
+    /// Deletes a network with its options, its partitions and their connections, at one revision.
     pub fn delete_network(&self, name: &Name) -> Call<DeleteNetwork> {
         Call::new(self, DeleteNetwork { name: name.clone() })
     }

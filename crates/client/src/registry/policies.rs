@@ -1,4 +1,4 @@
-//! An operator's control over the ownership policies: cordons, pins and holds. The writes require feature level 9.
+//! An operator's control over the ownership policies: cordons, pins and holds.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Shard sets as objects: creating, inspecting, changing and deleting them. These calls need coordinators of release 0.6.0.
+//! Shard sets as objects: creating, inspecting, changing and deleting them.
 
 use quorate_core::Name;
 pub use quorate_core::ShardSetOptions;

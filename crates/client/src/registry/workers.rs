@@ -126,8 +126,7 @@ pub struct WorkerProfile {
 }
 
 impl WorkerProfile {
-    /// Restricts the worker to the partitions of these networks. Each takes one of its 64 labels. Requires feature level 9;
-    /// below it, the worker serves any network.
+    /// Restricts the worker to the partitions of these networks. Each takes one of its 64 labels.
     #[must_use]
     pub fn serving<'a>(mut self, networks: impl IntoIterator<Item = &'a Name>) -> Self {
         self.labels

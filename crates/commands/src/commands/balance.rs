@@ -45,7 +45,7 @@ pub(super) async fn run(context: &Context, args: Balance) -> Result<()> {
     ))
 }
 
-/// Returns a remark on what the plan does not show. It is empty if that cannot be read, as on an older cluster.
+/// Returns a remark on what the plan does not show. It is empty if that cannot be read.
 async fn gate_note(client: &Client) -> &'static str {
     let holds = client.list_holds(None).await.map(|it| it.value).unwrap_or_default();
     let has = |policy: &str| holds.iter().any(|it| it.policy == policy);

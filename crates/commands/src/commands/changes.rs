@@ -12,9 +12,6 @@ use crate::output::note;
 /// The interval of progress events, by which an idle stream shows that it has reached `end`.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Kinds that older coordinators reject, the newest last. At the end of a filter, they are dropped as needed.
-pub(super) const NEWER_KINDS: [Kind; 2] = [Kind::PartitionStatus, Kind::Action];
-
 /// A selection of changes to replay.
 pub(super) struct Changes {
     /// The first revision. `None` starts at the oldest retained one.
@@ -52,7 +49,7 @@ impl Changes {
     /// Passes every event up to `end` to `show`. If earlier changes may have been compacted, first passes
     /// the start to `on_cut`. Stops at the first error, which the caller must [`explain`].
     pub(super) async fn each(
-        mut self,
+        self,
         context: &Context,
         client: &Client,
         mut on_cut: impl FnMut(Revision),
@@ -69,14 +66,10 @@ impl Changes {
                 Ok(event) => event,
                 Err(error) => {
                     let is_compacted = error.reason() == Some(Reason::Compacted);
-                    let has_newer_kind =
-                        self.filter.kinds.last().is_some_and(|it| NEWER_KINDS.contains(it));
+
                     match error.oldest() {
                         Some(oldest) if is_compacted && may_skip && oldest > from => from = oldest,
-                        // A coordinator that does not know this kind has no such records.
-                        _ if error.field().contains("kind") && has_newer_kind => {
-                            _ = self.filter.kinds.pop()
-                        }
+
                         _ => return Err(error.into()),
                     }
                     stream = client.watch(self.options(context, from));

@@ -24,10 +24,7 @@ pub(super) async fn run(context: &Context, args: Events) -> Result<()> {
         true => None,
         false => Some(changes::now(&client).await.map_err(|error| context.explain(&error))?),
     };
-    let filter = Filter {
-        kinds: notice::kinds().chain(changes::NEWER_KINDS).collect(),
-        ..Filter::default()
-    };
+    let filter = Filter { kinds: notice::kinds().collect(), ..Filter::default() };
     let kept = Changes { from: args.from, end, filter, with_previous: true };
     let show = |event: WatchEvent| {
         let found = found(&event);

@@ -93,7 +93,6 @@ async fn stopped(context: &Context, survey: &Survey, mut silent: Vec<Member>) ->
         let Some(contacts) = probe.contacts(context.global.timeout()).await else { break };
         silent.retain(|member| {
             let contact = contacts.iter().find(|contact| contact.id == member.id);
-            // A leader of the first release does not report its contacts.
             let lost = contact.is_none_or(|contact| contact.lost);
             if lost {
                 stopped.push(member.clone());

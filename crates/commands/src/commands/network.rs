@@ -9,7 +9,6 @@ use quorate_client::{
         definition::{NetworkDefinition, NetworkOptions, options_key},
         network_file::{self, FileError},
     },
-    flow_options::NotApplied,
     internal::{STALLED_AFTER, Waited, await_switch, deployment_status, state_warnings, submit},
 };
 use quorate_core::{
@@ -25,7 +24,6 @@ use super::{
 };
 use crate::{
     args::{Follow, NetworkCommand, NetworkFile, PartitionCommand},
-    compat,
     failure::{Exit, Failure},
     output::{self, Format, cluster::NetworkRow, text},
 };
@@ -154,15 +152,10 @@ async fn apply(context: &Context, args: NetworkFile, force: bool) -> Result<()> 
     let client = context.client()?;
     // Needed only for warnings, so errors are ignored: the network may not exist yet, and the apply
     // reports any other error.
-    let before = client.get_definition(&name).or_in_steps().await;
+    let before = client.get_definition(&name).await;
     let status = deployment_status(&client, &name).await.ok().flatten().unwrap_or_default();
     let applied = submit(&client, &name, &definition, force).await;
-    let mut applied = applied.map_err(|NotApplied { error, options_stay, .. }| {
-        if let Some(why) = options_stay {
-            output::note(&format!("warning: workers keep the options of the refused file: {why}"));
-        }
-        context.explain(&error)
-    })?;
+    let mut applied = applied.map_err(|error| context.explain(&error))?;
     if status.pending_revision > 0 && applied.value.outcome == ApplyOutcome::Unchanged {
         let revision = status.pending_revision;
         output::note(&format!(
@@ -178,11 +171,7 @@ async fn apply(context: &Context, args: NetworkFile, force: bool) -> Result<()> 
     if let Some(warning) = &applied.value.warning {
         output::note(&format!("warning: {warning}"));
     }
-    if !applied.value.atomic {
-        output::note(
-            "warning: the cluster is below feature level 8, so the options were written separately",
-        );
-    }
+
     // Skip the state warnings while suspended: they would mislead if the state is half moved.
     if !state::warn_if_suspended(&client, &name).await
         && let Ok(before) = before
@@ -256,7 +245,7 @@ fn refused(error: &FileError) -> Failure {
 
 async fn get(context: &Context, name: &Name) -> Result<()> {
     if context.output.format == Format::Toml {
-        let found = context.client()?.get_definition(name).or_in_steps().await;
+        let found = context.client()?.get_definition(name).await;
         let definition = found.map_err(|error| context.explain(&error))?.value;
         return context.output.bytes(network_file::definition_to_toml(&definition).as_bytes());
     }
@@ -336,8 +325,7 @@ pub(super) struct DeletedRow {
 async fn delete(context: &Context, name: &Name) -> Result<()> {
     let client = context.client()?;
     let deleted = client.delete_network(name).await.map_err(|error| context.explain(&error))?;
-    let forgotten = compat::delete_leftover_options(&client, name, deleted.revision()).await;
-    forgotten.map_err(|error| context.explain(&error))?;
+
     let row = DeletedRow {
         name: name.to_string(),
         partitions: deleted.value.partitions,

@@ -41,7 +41,7 @@ pub(super) fn show_eviction(
     context: &Context,
     result: Result<Response<EvictedSession>, Error>,
 ) -> Result<()> {
-    let evicted = result.map_err(|error| context.explain_new(&error, "evictions", 8))?;
+    let evicted = result.map_err(|error| context.explain(&error))?;
     let (session, revision) = (evicted.value.id.to_string(), evicted.revision().get());
     let ttl_ms = u64::try_from(evicted.value.ttl.as_millis()).unwrap_or(u64::MAX);
     let line = format!(

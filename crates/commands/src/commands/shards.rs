@@ -58,7 +58,7 @@ async fn create(
     let call = context.client()?.create_shard_set(name, count, options);
     let done = call.await.map_err(|error| match error.field() {
         "options" => with_hint(context, &error, "to change them, see `quorate shards set --help`"),
-        _ => failure(context, &error),
+        _ => context.explain(&error),
     })?;
 
     let shards = text::count(done.value.set.count.into(), "shard");
@@ -71,19 +71,19 @@ async fn create(
 
 async fn list(context: &Context) -> Result<()> {
     let sets = context.client()?.list_shard_sets().await;
-    let sets = sets.map_err(|error| failure(context, &error))?.value;
+    let sets = sets.map_err(|error| context.explain(&error))?.value;
     context.output.rows(&sets.iter().map(SetRow::from).collect::<Vec<_>>())
 }
 
 async fn show(context: &Context, name: Name, follows: bool) -> Result<()> {
     let client = context.client()?;
-    let found = client.get_shard_set(&name).await.map_err(|error| failure(context, &error))?;
+    let found = client.get_shard_set(&name).await.map_err(|error| context.explain(&error))?;
     if follows {
         return follow::follow(context, follow::Shards { set: name }).await;
     }
 
     let routes = client.list_routes(Some(&name)).await;
-    let mut routes = routes.map_err(|error| failure(context, &error))?.value;
+    let mut routes = routes.map_err(|error| context.explain(&error))?.value;
     routes.sort_by_key(|route| route.partition.index);
     let routes: Vec<_> = routes.into_iter().map(ShardRow).collect();
     let set = SetRow::from(&found.value);
@@ -95,13 +95,13 @@ async fn show(context: &Context, name: Name, follows: bool) -> Result<()> {
 
 async fn set(context: &Context, name: &Name, options: ShardSetOptions) -> Result<()> {
     let call = context.client()?.update_shard_set(name, options);
-    let row = changed_row(&call.await.map_err(|error| failure(context, &error))?);
+    let row = changed_row(&call.await.map_err(|error| context.explain(&error))?);
     context.output.one(&format!("options of shard set {name}: {}", row.set.options()), &row)
 }
 
 async fn preview_resize(context: &Context, name: &Name, count: u32) -> Result<()> {
     let call = context.client()?.resize_shard_set(name, count).dry_run();
-    let preview = call.await.map_err(|error| failure(context, &error))?;
+    let preview = call.await.map_err(|error| context.explain(&error))?;
 
     let before = preview.value.set.splitting;
     let lines = match count.checked_div(before).filter(|_| preview.value.changed) {
@@ -121,7 +121,7 @@ async fn delete(context: &Context, name: &Name, is_forced: bool) -> Result<()> {
     }
     let done = call.await.map_err(|error| match error.field() {
         "force" => with_hint(context, &error, "stop them first, or add --force"),
-        _ => failure(context, &error),
+        _ => context.explain(&error),
     })?;
     context.output.one(&format!("shard set {name} deleted"), &changed_row(&done))
 }
@@ -136,8 +136,4 @@ fn changed_row(done: &Response<ChangedShardSet>) -> ChangedRow {
 
 fn with_hint(context: &Context, error: &Error, hint: &str) -> anyhow::Error {
     explain(error, &context.global.endpoints).hint(hint).into()
-}
-
-fn failure(context: &Context, error: &Error) -> anyhow::Error {
-    context.explain_new(error, "commands for shard sets", 12)
 }

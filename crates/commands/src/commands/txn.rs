@@ -15,7 +15,7 @@ use quorate_core::{
 };
 use serde::Serialize;
 
-use super::{Context, kv::TTLS, wildcard};
+use super::{Context, wildcard};
 use crate::{
     args::KvTxn,
     failure::Failure,
@@ -62,10 +62,7 @@ pub(super) async fn run(context: &Context, args: KvTxn) -> Result<()> {
         Some(ttl) => expiring(&context.client()?, transaction, ttl),
         None => context.client()?.transaction_of(transaction),
     };
-    let done = builder.commit().await.map_err(|error| match args.ttl {
-        Some(_) => context.explain_new(&error, TTLS, 9),
-        None => context.explain(&error),
-    })?;
+    let done = builder.commit().await.map_err(|error| context.explain(&error))?;
     let row = row(done.revision().get(), done.value);
     if row.succeeded || has_else {
         return context.output.lines(lines(&row).trim_end(), &row);

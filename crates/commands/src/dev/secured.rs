@@ -8,13 +8,12 @@ use std::{
 
 use anyhow::{Context as _, Result};
 use quorate_client::{
-    Client, Error, Reason,
+    Client, Error,
     access::security::{Files, Security},
 };
 use quorate_core::{AccountName, Area, Name, Permission, Right, Role};
 use quorate_node::config::{self, SecurityMode};
 use quorate_tls::{Authority, Purpose};
-use tokio::time::{Instant, sleep};
 
 use crate::{pair::Pair, profile};
 
@@ -24,9 +23,6 @@ const ADMIN: &str = "dev";
 const WORKER: &str = "worker";
 /// How long certificates are valid.
 const PERIOD: Duration = Duration::from_secs(365 * 24 * 60 * 60);
-
-/// The retry interval while the cluster's feature level is too low for accounts.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The certificate directory of a local cluster.
 #[derive(Debug, Clone)]
@@ -109,8 +105,7 @@ impl Certificates {
     }
 }
 
-/// Creates the role and account that let workers run all networks. Retries until the new cluster's
-/// feature level supports accounts.
+/// Creates the role and account that let workers run all networks.
 ///
 /// # Errors
 /// Fails if the cluster is unreachable or rejects the change.
@@ -120,13 +115,7 @@ pub(super) async fn admit_workers(client: &Client, timeout: Duration) -> Result<
     let areas = [Area::Networks, Area::Workers, Area::Pools];
     let permission = |area| Permission { right: Right::Write, area, names: String::new() };
     let role = Role { permissions: areas.map(permission).into() };
-    let until = Instant::now() + timeout;
-    while let Err(error) = client.put_role(&name(WORKER), role.clone()).timeout(timeout).await {
-        if error.reason() != Some(Reason::LevelTooLow) || Instant::now() >= until {
-            return Err(error);
-        }
-        sleep(POLL_INTERVAL).await;
-    }
+    client.put_role(&name(WORKER), role).timeout(timeout).await?;
     client.put_account(&account, [name(WORKER)]).timeout(timeout).await.map(drop)
 }
 

@@ -117,7 +117,7 @@ pub(super) async fn apply_sample(client: &Client, workers: u16, timeout: Duratio
     let definition =
         network_file::parse_definition(sample::SPEC, network_file::Format::Toml, file)?;
     let apply = client.apply_definition(&Name::new(sample::NETWORK)?, definition);
-    apply.timeout(timeout).or_in_steps().await?;
+    apply.timeout(timeout).await?;
     Ok(())
 }
 

@@ -1,17 +1,13 @@
 //! Finds, creates and configures the set that a copy serves. `quorate_core` knows how a set is stored.
 
 pub(super) use crc32fast::hash;
-use quorate_client::{
-    Code, ErrorKind, LockError, Reason, SessionOptions, WorkerProfile,
-    dataflow::definition::OwnershipOptions,
-};
+use quorate_client::{ErrorKind, Reason, WorkerProfile, dataflow::definition::OwnershipOptions};
 pub(super) use quorate_core::internal::shard_set::{
     ShardSet as Definition, WorkerOptions as CopyOptions,
 };
 use quorate_core::{
     Name, PlacedProcess, RecordValue as _, Rejection, SessionId, ShardSetOptions,
     internal::{
-        network_key,
         shard_set::{SHARDS_MAX, shard_number},
         validate_options,
     },
@@ -104,45 +100,20 @@ pub(super) async fn create(
                 }
                 tokio::time::sleep(RETRY_AFTER).await;
             }
-            Err(error)
-                if error.code() == Code::Unimplemented
-                    || error.reason() == Some(Reason::LevelTooLow) =>
-            {
-                create_in_older_cluster(client, wanted, copy).await?;
-            }
+
             Err(error) => return Err(error.into()),
         }
     }
 }
 
-/// Applying a network replaces it, so copies that start concurrently take turns under a lock.
-async fn create_in_older_cluster(
-    client: &Client,
-    wanted: &Definition,
-    copy: &CopyOptions,
-) -> Result<(), Error> {
-    let session = client.raw.open_session(SessionOptions::new(client.session_ttl)).await?;
-    let _turn = match session.lock(&network_key(&wanted.name, "creating")).await {
-        Ok(lock) => lock,
-        Err(LockError::Call(error)) => return Err(error.into()),
-        // The session was lost in an outage. The caller tries again.
-        Err(_) => return Ok(()),
-    };
-    if find(client, wanted, copy).await?.is_none() {
-        client.apply_network(&wanted.name, wanted.spec()).await?;
-    }
-    Ok(session.close().await?)
-}
-
-/// Stores the options that `wanted` sets, and returns those in effect. A cluster that does not support them yet serves
-/// the set without.
+/// Stores the options that `wanted` sets, and returns those in effect.
 pub(super) async fn configure(
     client: &Client,
     set: &Name,
     wanted: &OwnershipOptions,
     standbys: Option<u32>,
 ) -> Result<OwnershipOptions, Error> {
-    let mut definition = client.get_definition(set).or_in_steps().await?.value;
+    let mut definition = client.get_definition(set).await?.value;
     let (stored, options) =
         (definition.options.ownership.clone(), &mut definition.options.ownership);
     options.restart_grace_ms = wanted.restart_grace_ms.or(stored.restart_grace_ms);
@@ -155,17 +126,8 @@ pub(super) async fn configure(
     }
     validate_options(&definition.options, &definition.spec)
         .map_err(|it| Error::Invalid(format!("shard set {set}: {}", it.message)))?;
-    match client.apply_definition(set, definition).or_in_steps().await.map_err(|it| it.error) {
-        Ok(_) => Ok(options),
-        Err(error)
-            if error.field().starts_with("options.ownership")
-                || error.reason() == Some(Reason::LevelTooLow) =>
-        {
-            tracing::warn!(%set, %error, "serving without the set's options; restart a copy after the upgrade");
-            Ok(stored)
-        }
-        Err(error) => Err(error.into()),
-    }
+    client.apply_definition(set, definition).await?;
+    Ok(options)
 }
 
 fn invalid(set: &str, rejection: &Rejection) -> Error {

@@ -191,7 +191,6 @@ impl<'a> Term<'a> {
                 .warm_up_ms
                 .filter(|_| hands_over)
                 .map(Duration::from_millis),
-            drains_older_cluster: hands_over,
             lock: owner.lock.clone(),
             loads: owner.inbox.loads.clone(),
         };

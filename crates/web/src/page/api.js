@@ -78,27 +78,15 @@ export async function callCoordinator(path, body = {}, signal) {
 /** Reads a list in pages at one revision, and joins them. If it cannot finish, `retry` and `poll` restart it. */
 export async function callList(path, body, signal) {
   const page = (token) => call(path, { ...body, page_size: PAGE_SIZE, page_token: token }, signal);
-  let list;
-  try {
-    list = await page("");
-    for (let next = list; next.next_page_token; ) {
-      next = await page(next.next_page_token);
-      for (const [name, items] of Object.entries(next)) if (Array.isArray(items)) list[name].push(...items);
-    }
-    return list;
-  } catch (error) {
-    // Behind a proxy, a coordinator of an older release may respond during an upgrade.
-    const isOlder = error.field === "page_size";
-    if (isOlder) list = await call(path, body, signal);
-    if (isOlder && !list.more) return list;
-    throw isOlder ? new Refused(503, { error: error.message }) : error;
+  const list = await page("");
+  for (let next = list; next.next_page_token; ) {
+    next = await page(next.next_page_token);
+    for (const [name, items] of Object.entries(next)) if (Array.isArray(items)) list[name].push(...items);
   }
+  return list;
 }
 
-/** An error handler that runs `fallback` if a coordinator of an older release, behind a proxy, refuses a kind of record. */
-export const ifUnknownKind = (fallback) => (error) => (/\bkinds?\b/.test(error.field ?? "") ? fallback() : Promise.reject(error));
-
-/** An error handler that returns `fallback` if the record has just been deleted, or an older coordinator lacks the call. */
+/** An error handler that returns `fallback` if the record has just been deleted. */
 export const orIfMissing = (fallback) => (error) => (error.status === 404 ? fallback : Promise.reject(error));
 
 /** Runs `work` until it succeeds or fails permanently, and returns its result. */

@@ -1,7 +1,7 @@
 // The recent events. Rare kinds of records are replayed for the whole history, and numerous ones as far as replay.js chooses.
 
 import { networkLink, partitionLink } from "./addresses.js";
-import { callList, ifUnknownKind, retry } from "./api.js";
+import { callList, retry } from "./api.js";
 import { Batches, family } from "./batches.js";
 import { hasQuorum, onContact } from "./contact.js";
 import { clock, count, el, number, soon, update } from "./dom.js";
@@ -11,10 +11,9 @@ import { WHOLE_HISTORY, chooseStart, readNotices, replay, withinHistory } from "
 
 /** @typedef {import("./batches.js").Notice} Notice */
 
-/** The kinds of records that have events. A coordinator of an older release refuses the newer ones. */
-const RARE_KINDS = ["alert", "worker", "network", "member", "setting", "role", "account"];
-const NUMEROUS_KINDS = ["partition", "session"];
-const NEWER_KINDS = { rare: ["action"], numerous: ["partition_status"] };
+/** The kinds of records that have events. */
+const RARE_KINDS = ["alert", "worker", "network", "member", "setting", "role", "account", "action"];
+const NUMEROUS_KINDS = ["partition", "session", "partition_status"];
 /** Any other type, also of a later release, has no colour. */
 const LEVELS = { worker_lost: "bad", partition_failed: "bad", partition_error: "bad", alert_raised: "warn", session_evicted: "warn",
   leader_elected: "warn" };
@@ -38,17 +37,8 @@ export class Events {
   async follow(signal) {
     onContact(this.#show, signal);
     this.#show();
-    await this.#follow(NEWER_KINDS, signal).catch(ifUnknownKind(() => this.#follow({ rare: [], numerous: [] }, signal)));
-  }
-
-  /**
-   * @param {typeof NEWER_KINDS} newer
-   * @param {AbortSignal} signal
-   */
-  async #follow(newer, signal) {
-    const rare = [...RARE_KINDS, ...newer.rare];
-    const kinds = [...rare, ...NUMEROUS_KINDS, ...newer.numerous];
-    const past = await readNotices(rare, signal);
+    const kinds = [...RARE_KINDS, ...NUMEROUS_KINDS];
+    const past = await readNotices(RARE_KINDS, signal);
     const { networks } = await retry(() => callList("network/list", {}, signal), signal);
     this.#from = chooseStart(past, networks.reduce((sum, network) => sum + network.partitions, 0));
     await this.#replay(past.notices, kinds, AbortSignal.any([signal, this.#recentOnly.signal]));

@@ -1,7 +1,7 @@
 // One network. A shard set has only its partitions; a dataflow network also has its health, graph, dead letters and connections.
 
 import { partitionLink } from "./addresses.js";
-import { call, ifUnknownKind, poll, retry } from "./api.js";
+import { call, poll, retry } from "./api.js";
 import { listNetworks } from "./census.js";
 import { DeadLetters, readFailures } from "./dead-letters.js";
 import { diagnose } from "./diagnosis.js";
@@ -116,9 +116,8 @@ async function dataflow(name, { title, place }, signal, access) {
     }
   };
 
-  const follow = (kinds) => records.follow({ kinds, network: name }, signal);
   await Promise.all([
-    follow([...KINDS, "route", "path"]).catch(ifUnknownKind(() => follow(KINDS))),
+    records.follow({ kinds: [...KINDS, "route", "path"], network: name }, signal),
     showPartitions(name, partitionSections, signal, access),
     poll(async () => {
       failures = await readFailures(name, signal);

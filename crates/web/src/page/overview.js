@@ -61,17 +61,10 @@ function readableParts(access) {
 }
 
 /**
- * The leader's count of the members that run. A coordinator of an older release refuses the option, and has no such count.
+ * The leader's count of the members that run.
  * @param {AbortSignal} signal
  */
-async function readReplication(signal) {
-  try {
-    return await callCoordinator("cluster/replication", { with_tolerance: true }, signal);
-  } catch (error) {
-    if (error.field === "with_tolerance" || error.status === 404) return {};
-    throw error;
-  }
-}
+const readReplication = (signal) => callCoordinator("cluster/replication", { with_tolerance: true }, signal);
 
 /**
  * Starts the polls and streams. One stream carries all records, since HTTP/1 gives a page only six connections.

@@ -1,6 +1,5 @@
 // Pools: what each tenant uses and waits for, and the allocations.
 
-import { ifUnknownKind } from "./api.js";
 import { clock, el, pairs } from "./dom.js";
 import { Records } from "./records.js";
 import { Table } from "./table.js";
@@ -63,13 +62,12 @@ export async function pools(place, signal) {
   place.append(el("h1", {}, "Pools"), poolTable.element, el("h2", {}, "Tenants"), tenantTable.element, el("h2", {}, "Allocations"), allocationTable.element);
   const records = new Records(() => {
     const all = records.values("pool");
-    const allocations = [...records.values("grant"), ...records.values("allocation")];
+    const allocations = records.values("grant");
     const granted = totals(allocations, (it) => it.pool);
     const units = (pool) => lists(records.of("pool_units").get(pool)?.value.units);
     poolTable.update(all.map((pool) => ({ ...pool, granted: granted.get(pool.name)?.granted ?? {}, units: units(pool.name) })));
     tenantTable.update(tenants(all, allocations));
     allocationTable.update(allocations);
   });
-  const follow = (kinds) => records.follow({ kinds }, signal);
-  await follow(["pool", "pool_units", "grant"]).catch(ifUnknownKind(() => follow(["pool", "allocation"])));
+  await records.follow({ kinds: ["pool", "pool_units", "grant"] }, signal);
 }

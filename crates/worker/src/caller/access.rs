@@ -5,7 +5,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use quorate_client::{Client, Code, Error, dataflow::senders, internal::Successor};
+use quorate_client::{Client, Error, dataflow::senders, internal::Successor};
 use quorate_core::Name;
 use tokio::{sync::watch, time::sleep};
 
@@ -13,17 +13,13 @@ use crate::{denial::is_denial, host::LinkHealth, link::CHECK_TIMEOUT, message::C
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
-/// Fails unless the client may send to `network`. Coordinators of release 0.1 lack this RPC, which
-/// counts as permission.
+/// Fails unless the client may send to `network`.
 pub(super) async fn authorize(
     client: &Client,
     network: &Name,
     timeout: Duration,
 ) -> Result<(), Error> {
-    match senders::authorize(client, network).timeout(timeout).await {
-        Err(error) if error.code() != Code::Unimplemented => Err(error),
-        _ => Ok(()),
-    }
+    senders::authorize(client, network).timeout(timeout).await.map(drop)
 }
 
 /// Publishes the reason for as long as the caller is denied, and logs a link that keeps failing. A

@@ -5,7 +5,6 @@
 //! resumes once access is restored.
 
 mod access;
-pub(crate) mod stranded;
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -24,7 +23,7 @@ use quorate_core::{
 };
 use tokio::{
     sync::{mpsc, oneshot, watch},
-    time::{Instant, sleep, timeout},
+    time::timeout,
 };
 use tokio_util::task::AbortOnDropHandle;
 
@@ -35,7 +34,6 @@ use crate::{
         Share, WindowLimits, WindowName, Wiring,
     },
     host::{LinkHealth, Peers},
-    identity::all_workers_are_current,
     link::Identity,
     message::{Cause, Message, MessageId, Origin},
     shared_flow::SharedFlow,
@@ -209,7 +207,6 @@ impl Caller {
             let (network, process) = (network.clone(), process.clone());
             return Err(CallerError::NoProcess { network, process });
         };
-        let uses_stable_ids = all_workers_are_current(client).await?;
         let CallerOptions { messages_max, bytes_max, message_bytes_max } = options;
         let caller = WindowLimits { messages_max, bytes_max };
         let limits = FlowLimits { memory_bytes_max: bytes_max, hops_max: u32::MAX, caller };
@@ -232,7 +229,6 @@ impl Caller {
             flow,
             id,
             run,
-            uses_stable_ids,
             to: name,
             shards: Shard::of(&shard.id).count,
             limits: caller,
@@ -244,10 +240,6 @@ impl Caller {
             oldest: Arc::default(),
             waiters: BTreeMap::new(),
             done: DoneNumbers::default(),
-            client: client.clone(),
-            owned: 0,
-            owned_since: Instant::now(),
-            stranded: None,
         };
         // Creates the outlets now, to buffer messages that are submitted before an owner is known.
         work.wire();
@@ -322,7 +314,6 @@ struct CallerTask {
     flow: SharedFlow,
     id: ProcessId,
     run: RunId,
-    uses_stable_ids: bool,
     /// The logical process, and its last known number of shards.
     to: ProcessName,
     shards: u32,
@@ -341,11 +332,6 @@ struct CallerTask {
     oldest: Arc<AtomicU64>,
     waiters: BTreeMap<u64, Waiter>,
     done: DoneNumbers,
-    client: Client,
-    /// How many shards of the process have an owner, and when that last changed.
-    owned: usize,
-    owned_since: Instant,
-    stranded: Option<AbortOnDropHandle<()>>,
 }
 
 impl CallerTask {
@@ -354,12 +340,8 @@ impl CallerTask {
         loop {
             let oldest = if self.waiters.is_empty() { 0 } else { self.done.low() + 1 };
             self.oldest.store(oldest, Ordering::Relaxed);
-            if self.stranded.is_some() && self.is_done_reconnecting() {
-                self.stranded = None;
-            }
 
             tokio::select! {
-                () = async { sleep(stranded::RETRY_AFTER).await }, if self.stranded.is_some() => {}
                 Some((feed, event)) = self.watch_events.recv() => {
                     if self.directory.take_in(&feed, event) {
                         self.wire();
@@ -378,15 +360,6 @@ impl CallerTask {
                 Some(submission) = self.submissions.recv(), if next.is_empty() => next.push_back(submission),
             }
         }
-    }
-
-    /// Returns whether every shard has an owner, which this caller has reached or has had its time to reach.
-    fn is_done_reconnecting(&self) -> bool {
-        if self.owned < self.shards as usize {
-            return false;
-        }
-        self.owned_since.elapsed() >= stranded::RECONNECT_MAX
-            || self.flow.with(|flow| flow.unreachable_receiver(self.id)).is_none()
     }
 
     /// Connects to the current owners of the process or its shards.
@@ -408,17 +381,6 @@ impl CallerTask {
         let outlets = Shard::all(self.shards).map(outlet).collect();
         let wiring = Wiring { instances: 1, outlets, ..Wiring::default() };
         self.flow.with(|flow| flow.wire(self.id, &wiring));
-        let owned = wiring.outlets.iter().filter(|it| it.owner.is_some()).count();
-        if owned != self.owned {
-            self.owned_since = Instant::now();
-        }
-        let has_lost_one = owned < std::mem::replace(&mut self.owned, owned);
-        if self.waiters.is_empty() {
-            self.stranded = None;
-        } else if has_lost_one && self.stranded.is_none() {
-            let announce = stranded::announce(self.client.clone(), self.to.clone(), self.run);
-            self.stranded = Some(AbortOnDropHandle::new(tokio::spawn(announce)));
-        }
         let peers = wiring.outlets.into_iter().filter_map(|outlet| {
             let (peer, _) = outlet.owner?;
             let address = self.directory.address(&peer)?.to_owned();
@@ -451,8 +413,7 @@ impl CallerTask {
         let origin = Origin::of_caller(self.run.0, number, self.done.low());
         let (id, origin) = match retried {
             Some(id) => (id, Origin::of_retry(self.run.0, number)),
-            None if self.uses_stable_ids => (MessageId::of_origin(origin).into_stable(), origin),
-            None => (MessageId::of_origin(origin), origin),
+            None => (MessageId::of_origin(origin).into_stable(), origin),
         };
         let message = Message { id, key, data, origin, hops: 1 };
         self.waiters.insert(number, waiter);

@@ -112,17 +112,18 @@ impl Done {
         keeps_state: bool,
         output: &mut Output,
     ) -> Result<(), Failure> {
-        // During an upgrade a worker of release 0.1 may process the same message, and both must derive the same ids.
+        // Stored deduplication records may name the outputs of such a message by their canonical JSON.
         // Outputs that are saved with state are replayed from the store instead.
-        let needs_released_ids = !parent.is_stable() && self.save.is_none();
+        let needs_canonical_ids = !parent.is_stable() && self.save.is_none();
         for Out { port, key, data, is_json } in self.out {
-            let id_data = (needs_released_ids && is_json).then(|| json::canonical(&data)).flatten();
+            let id_data =
+                (needs_canonical_ids && is_json).then(|| json::canonical(&data)).flatten();
             output.send(port.as_deref().unwrap_or(PORT), data).key(key).id_data = id_data;
         }
         if let Some(answer) = self.answer {
             output.answer(answer);
         }
-        // Release 0.1 ignored `forget` and `timers`, so a program without state may use them for something else.
+        // A program without state may use `forget` and `timers` for something else.
         match self.save {
             Some(value) => output.save(value),
             None if self.forget && keeps_state => output.forget(),

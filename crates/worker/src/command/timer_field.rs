@@ -4,7 +4,7 @@
 //! [{"name": "w", "after_ms": 500}, {"name": "x", "at_ms": 1800000000000}, {"name": "y", "cancel": true}]
 //! ```
 //!
-//! Release 0.1 ignored the field, so programs may use it for something else, such as profiling. It is read as timers only
+//! Programs may use the field for something else, such as profiling. It is read as timers only
 //! if every item is an object of these members alone.
 
 use std::time::{Duration, UNIX_EPOCH};

@@ -22,10 +22,9 @@ use quorate_client::{
     internal::Mirror,
 };
 use quorate_core::{
-    Connection, ConnectionId, ConnectionStatus, Epoch, Filter, Key, Kind, Name, Network, Partition,
-    PartitionId, PartitionState, ProcessEdge, Record, Resources, Settings, Worker,
+    Connection, ConnectionId, Epoch, Filter, Key, Kind, Name, Network, Partition, PartitionId,
+    PartitionState, ProcessEdge, Record, Resources, Settings, Worker,
     internal::{Shard, logical_id, logical_name},
-    registry::component::names_components,
 };
 use quorate_proto::convert::WatchEvent;
 
@@ -34,11 +33,8 @@ pub(crate) use self::{
     follow::{WatchedNews, follow},
     placement::{Placement, Placements, Setup},
 };
-use crate::{
-    flow::{
-        InletWiring, OutletWiring, PeerId, ProcessName, Share, WindowLimits, WindowName, Wiring,
-    },
-    identity::is_current,
+use crate::flow::{
+    InletWiring, OutletWiring, PeerId, ProcessName, Share, WindowLimits, WindowName, Wiring,
 };
 
 /// The default output port.
@@ -60,8 +56,7 @@ pub(crate) enum Feed {
     Workers,
     /// The partitions of a network and their connections.
     Network(Name),
-    /// The statuses of a network's connections. Only a cluster without links needs reports on them.
-    Statuses(Name),
+
     /// The record of a network and its options, as of one revision. Each snapshot is complete.
     Definition(Name),
 }
@@ -73,10 +68,6 @@ impl Feed {
             Self::Workers => Filter { kinds: vec![Kind::Worker], ..Filter::default() },
             Self::Network(name) => {
                 let kinds = vec![Kind::Partition, Kind::Connection];
-                Filter { kinds, network: Some(name.clone()), ..Filter::default() }
-            }
-            Self::Statuses(name) => {
-                let kinds = vec![Kind::ConnectionStatus];
                 Filter { kinds, network: Some(name.clone()), ..Filter::default() }
             }
             Self::Definition(name) => {
@@ -95,9 +86,7 @@ impl Feed {
     pub(crate) fn is_of(&self, name: &Name) -> bool {
         match self {
             Self::Workers => false,
-            Self::Network(network) | Self::Statuses(network) | Self::Definition(network) => {
-                network == name
-            }
+            Self::Network(network) | Self::Definition(network) => network == name,
         }
     }
 }
@@ -110,21 +99,12 @@ struct NetworkView {
     options: Option<NetworkOptions>,
     partitions: BTreeMap<u32, Arc<Partition>>,
     connections: BTreeMap<(u32, u32), Arc<Connection>>,
-    statuses: BTreeMap<(u32, u32), Arc<ConnectionStatus>>,
     /// The partition of each process.
     places: BTreeMap<Name, u32>,
     /// Edges that are part of a cycle.
     cyclic: BTreeSet<(Name, Name)>,
     /// The edges, by receiving process.
     inbound: BTreeMap<Name, Vec<ProcessEdge>>,
-}
-
-/// An outgoing connection of one of this worker's partitions, with its stored status.
-#[derive(Debug, Clone)]
-pub(crate) struct Outbound {
-    pub(crate) id: ConnectionId,
-    pub(crate) peer: PeerId,
-    pub(crate) status: Arc<ConnectionStatus>,
 }
 
 impl Directory {
@@ -147,7 +127,7 @@ impl Directory {
 
     fn record(&mut self, feed: &Feed, key: &Key, current: Option<&Record>) {
         match feed {
-            Feed::Network(name) | Feed::Statuses(name) | Feed::Definition(name) => {
+            Feed::Network(name) | Feed::Definition(name) => {
                 self.networks.entry(name.clone()).or_default().record(key, current);
             }
             Feed::Workers => {
@@ -221,11 +201,6 @@ impl Directory {
         })
     }
 
-    /// Returns whether no worker is of release 0.1.
-    pub(crate) fn workers_are_current(&self) -> bool {
-        self.workers.values().all(|it| is_current(&it.labels) || !names_components(&it.labels))
-    }
-
     /// Returns a worker's address, or `None` if the worker is down or has another session.
     pub(crate) fn address(&self, peer: &PeerId) -> Option<&str> {
         let worker = self.workers.get(&peer.worker)?;
@@ -245,23 +220,6 @@ impl Directory {
         let ids = places.range(&name.process..).map(|(id, _)| id);
         let mut ids = ids.take_while(|id| id.as_str().starts_with(name.process.as_str()));
         ids.find(|id| logical_id(id) == name.process.as_str()).map(|id| Shard::of(id).count)
-    }
-
-    /// Returns the outgoing connections of this worker's partitions.
-    pub(crate) fn outbound(&self, own: &PeerId) -> Vec<Outbound> {
-        let mut all = Vec::new();
-        for (network, view) in &self.networks {
-            for ((from, to), status) in &view.statuses {
-                let sends = view.partitions.get(from).and_then(|it| owner(it));
-                let receives = view.partitions.get(to).and_then(|it| owner(it));
-                let (Some((sends, _)), Some((peer, _))) = (sends, receives) else { continue };
-                if sends == *own {
-                    let id = ConnectionId { network: network.clone(), from: *from, to: *to };
-                    all.push(Outbound { id, peer, status: status.clone() });
-                }
-            }
-        }
-        all
     }
 }
 
@@ -297,13 +255,6 @@ impl NetworkView {
                     self.connections.insert((from, to), connection.clone())
                 }
                 _ => self.connections.remove(&(from, to)),
-            };
-        } else if let Some(ConnectionId { from, to, .. }) = key.id::<ConnectionStatus>() {
-            match current {
-                Some(Record::ConnectionStatus(status)) => {
-                    self.statuses.insert((from, to), status.clone())
-                }
-                _ => self.statuses.remove(&(from, to)),
             };
         } else {
             self.network = match current {

@@ -16,7 +16,6 @@ use crate::{
     caller::{Caller, Sending},
     message::MessageId,
     store::read_prefix,
-    suspension::outdated_workers,
 };
 
 /// A failed message in a dead-letter queue.
@@ -83,16 +82,6 @@ impl DeadLetter {
     pub async fn resend(&self, caller: &Caller) -> Sending {
         let id = MessageId::parse(self.id.as_bytes()).unwrap_or_else(|| MessageId(rand::random()));
         caller.submit(Some(id), self.message.key.clone(), self.message.data.clone()).await
-    }
-
-    /// Returns whether a retried letter that fails again is always stored again, here or
-    /// downstream. Workers of release 0.1 drop it when their queue is full.
-    ///
-    /// # Errors
-    /// Fails if the cluster is unreachable.
-    pub async fn survives_retry(client: &Client, network: &Name) -> Result<bool, Error> {
-        let network = client.get_network(network).await?.value.network.value;
-        Ok(outdated_workers(client, &network.spec).await?.is_empty())
     }
 
     /// Deletes the letter, unless the message has failed again since it was listed.

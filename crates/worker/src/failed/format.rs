@@ -1,4 +1,4 @@
-//! The JSON of a dead letter. Release 0.1 reads inline letters and skips the others.
+//! The JSON of a dead letter.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

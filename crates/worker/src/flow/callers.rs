@@ -37,7 +37,7 @@ pub(crate) struct CallerState {
 /// The progress of the messages that a caller retained when it opened its edge.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Redelivery {
-    /// The caller has not said which messages it retains. Callers of release 0.5 never do.
+    /// The caller has not yet said which messages it retains.
     Unknown,
     Arriving,
     Received,

@@ -197,12 +197,11 @@ impl Flow {
         }
     }
 
-    /// Fails a message that was sent to the wrong shard. Only a sender of release 0.1 does that.
+    /// Fails a message that was sent to the wrong shard. Only a sender that ignores shards does that.
     pub(super) fn refuse_foreign_key(&mut self, index: usize, waiting: Waiting) {
         let process = &mut self.processes[index];
         let to = logical_id(&process.name.process);
-        let why =
-            format!("its key belongs to another shard: send it to {to}, with version 0.2 or later");
+        let why = format!("its key belongs to another shard: send it to {to}");
         let ticket = begin_one(process, &mut self.inlets, waiting).ticket;
         process.handled(false);
         fail(process, ticket, &why.into());

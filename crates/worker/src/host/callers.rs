@@ -46,9 +46,6 @@ use crate::{
 
 /// How long after its start a process awaits a recorded caller that does not connect.
 const AWAIT_MAX: Duration = Duration::from_millis(PATIENCE_MS);
-/// How long a caller of release 0.5 must stay connected until it has presumably redelivered everything. The link
-/// of a frozen caller breaks sooner.
-const OLD_REDELIVERY_MAX: Duration = Duration::from_secs(5);
 /// How often recorded callers are checked for messages that have finished.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
 
@@ -72,7 +69,6 @@ struct Record {
     inherited: Vec<String>,
     /// Whether the caller has yet to redeliver what an earlier run may have begun.
     is_awaited: bool,
-    connected_at: Option<Instant>,
 }
 
 impl Callers {
@@ -176,20 +172,12 @@ impl Recorder {
         for (run, record) in self.records.iter_mut().filter(|(_, record)| record.is_awaited) {
             let caller = callers.get(run);
             let redelivery = caller.map_or(Redelivery::Unknown, |caller| caller.redelivery);
-            if caller.is_some_and(|caller| caller.is_connected && !caller.needs_record) {
-                let connected_for = record.connected_at.get_or_insert_with(Instant::now).elapsed();
-                if redelivery == Redelivery::Unknown && connected_for >= OLD_REDELIVERY_MAX {
-                    record.is_awaited = false;
-                }
-            } else {
-                record.connected_at = None;
-            }
-
             if redelivery == Redelivery::Finished {
                 record.is_awaited = false;
             }
             if redelivery >= Redelivery::Received
-                || caller.is_some_and(|caller| caller.is_connected)
+                || redelivery == Redelivery::Arriving
+                    && caller.is_some_and(|caller| caller.is_connected)
             {
                 continue;
             }

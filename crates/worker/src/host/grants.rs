@@ -7,11 +7,11 @@ use std::{
 
 use futures::future::{join_all, select_all};
 use quorate_client::{
-    Client, Code, Start, WatchEvent, WatchOptions,
+    Client, Start, WatchEvent, WatchOptions,
     internal::{GrantView, report_use, when_some},
 };
 use quorate_core::{
-    Kind, Name, PartitionId, Revision, SessionId,
+    Name, PartitionId, Revision, SessionId,
     internal::lease::{USES_MAX, Use},
 };
 use tokio::{
@@ -38,8 +38,8 @@ pub(super) struct Grants {
     session: SessionId,
     watches: BTreeMap<Name, AbortOnDropHandle<()>>,
     events: (mpsc::Sender<PoolEvent>, mpsc::Receiver<PoolEvent>),
-    /// The report in flight. It yields its contents if the cluster has no leases.
-    report: Option<AbortOnDropHandle<Vec<Use>>>,
+    /// The report in flight.
+    report: Option<AbortOnDropHandle<()>>,
     /// What was last reported. The same report is repeated only after a pause.
     reported: Vec<Use>,
     ending: BTreeMap<ProcessName, Ending>,
@@ -90,11 +90,9 @@ impl Grants {
                 let is_news = self.watches.contains_key(&pool) && self.leases.take_in(&pool, event, at);
                 if is_news { GrantNews::Changed } else { GrantNews::Unchanged }
             }
-            refused = when_some(self.report.as_mut()) => {
-                let refused = refused.unwrap_or_default();
+            _ = when_some(self.report.as_mut()) => {
                 self.report = None;
-                self.leases.refused(&refused);
-                if refused.is_empty() { GrantNews::Unchanged } else { GrantNews::Changed }
+                GrantNews::Unchanged
             }
             at = ended => {
                 let name = self.ending.keys().nth(at).cloned().expect("the index is that of a task");
@@ -131,14 +129,9 @@ impl Grants {
         self.report = Some(AbortOnDropHandle::new(tokio::spawn(async move {
             if is_repeated {
                 sleep(RETRY_AFTER).await;
-                return Vec::new();
+            } else if let Err(error) = report_use(&client, session, uses).await {
+                tracing::warn!(%error, "cannot report the use of grants");
             }
-            match report_use(&client, session, uses.clone()).await {
-                Ok(false) => return uses,
-                Ok(true) => {}
-                Err(error) => tracing::warn!(%error, "cannot report the use of grants"),
-            }
-            Vec::new()
         })));
     }
 
@@ -169,7 +162,8 @@ impl Grants {
 }
 
 async fn follow(client: Client, pool: Name, events: mpsc::Sender<PoolEvent>) {
-    let (mut denials, mut filter) = (Denials::default(), GrantView::filter(format!("{pool}/")));
+    let mut denials = Denials::default();
+    let filter = GrantView::filter(format!("{pool}/"));
     loop {
         let options = WatchOptions {
             start: Start::Snapshot,
@@ -187,10 +181,7 @@ async fn follow(client: Client, pool: Name, events: mpsc::Sender<PoolEvent>) {
             }
             next = watch.next().await;
         };
-        if error.code() == Code::InvalidArgument && filter.kinds.len() > 1 {
-            // A coordinator of an older release knows no statuses.
-            filter.kinds = vec![Kind::Allocation];
-        } else if !is_denial(&error) || denials.record() {
+        if !is_denial(&error) || denials.record() {
             tracing::warn!(%error, %pool, "cannot follow the grants");
         }
         sleep(RETRY_AFTER).await;

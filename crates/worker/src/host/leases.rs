@@ -24,8 +24,6 @@ pub(super) struct Leases {
     session: SessionId,
     pools: BTreeMap<Name, GrantView>,
     grants: BTreeMap<PartitionId, (AllocationId, Observed)>,
-    /// The grants that a cluster without leases has made. They are used without one.
-    unleased: BTreeSet<AllocationId>,
 }
 
 /// What one partition needs and does.
@@ -41,7 +39,7 @@ pub(super) struct Activity {
 
 impl Leases {
     pub(super) fn new(session: SessionId) -> Self {
-        Self { session, pools: BTreeMap::new(), grants: BTreeMap::new(), unleased: BTreeSet::new() }
+        Self { session, pools: BTreeMap::new(), grants: BTreeMap::new() }
     }
 
     /// Applies an event of a pool's watch. Returns whether a partition may have to start or stop.
@@ -67,7 +65,7 @@ impl Leases {
                     self.grants.insert(partition, (id, seen));
                     is_news = true;
                 }
-                _ => _ = self.unleased.remove(&id),
+                _ => {}
             }
         }
         is_news
@@ -83,15 +81,13 @@ impl Leases {
         );
         self.pools.retain(|pool, _| wanted.contains(pool));
         self.grants.retain(|_, (id, _)| wanted.contains(&id.pool));
-        self.unleased.retain(|id| wanted.contains(&id.pool));
         wanted
     }
 
     /// Returns whether a partition may start what needs `demand`.
     pub(super) fn allows(&self, partition: &PartitionId, demand: &Resources) -> bool {
-        let is_covered = |(id, it): &(AllocationId, Observed)| {
-            it.deadline.is_none()
-                && (covers(&it.status.leased, demand) || self.unleased.contains(id))
+        let is_covered = |(_, it): &(AllocationId, Observed)| {
+            it.deadline.is_none() && covers(&it.status.leased, demand)
         };
         demand.is_empty() || self.grants.get(partition).is_some_and(is_covered)
     }
@@ -117,7 +113,6 @@ impl Leases {
 
     /// Returns the reports that the cluster lacks. `activity` is `None` while a partition's definition is unknown.
     pub(super) fn reports(&self, activity: impl Fn(&PartitionId) -> Option<Activity>) -> Vec<Use> {
-        let leasable = self.grants.iter().filter(|(_, (id, _))| !self.unleased.contains(id));
         let report = |(partition, (id, seen)): (_, &(AllocationId, Observed))| {
             let (Activity { demand, is_running, has_surplus }, leased) =
                 (activity(partition)?, &seen.status.leased);
@@ -134,11 +129,6 @@ impl Leases {
                 amount,
             })
         };
-        leasable.filter_map(report).collect()
-    }
-
-    /// Notes that the cluster cannot make leases of these grants.
-    pub(super) fn refused(&mut self, uses: &[Use]) {
-        self.unleased.extend(uses.iter().map(|it| it.id.clone()));
+        self.grants.iter().filter_map(report).collect()
     }
 }

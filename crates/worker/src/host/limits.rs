@@ -111,8 +111,8 @@ fn read(unit: Unit, text: &str, min: u64, max: u64) -> Result<u64, String> {
 }
 
 impl WorkerLimits {
-    /// Returns the largest message size that a source or process may emit. Release 0.1 did not
-    /// check this, and its links carried 16 MiB by default, so the default still allows that.
+    /// Returns the largest message size that a source or process may emit. With the default limit, that is
+    /// 16 MiB, which links carry.
     pub(super) fn emitted_bytes_max(&self) -> usize {
         let is_default = self.message_bytes_max == Self::default().message_bytes_max;
         if is_default { 16 << 20 } else { self.message_bytes_max }

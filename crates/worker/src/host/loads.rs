@@ -52,9 +52,8 @@ impl Loads {
             partitions.into_iter().map(|(id, load)| (LoadId::Partition(id), load)).collect();
         let own = LoadId::Worker(self.own.worker.clone());
         loads.push((own, ppm(all_us, took_us.saturating_mul(cores))));
-        // Sent separately: coordinators of an older release reject connection loads.
-        for loads in [loads, self.connection_loads()].iter().flat_map(|it| it.chunks(REPORTED_MAX))
-        {
+        loads.extend(self.connection_loads());
+        for loads in loads.chunks(REPORTED_MAX) {
             let report = self.client.report_loads(self.own.session, loads.to_vec());
             tokio::spawn(async move {
                 if let Err(error) = report.await {

@@ -37,6 +37,7 @@ use quorate_client::{
 };
 use quorate_core::{
     Name, PartitionId, Resources,
+    internal::PROTOCOL_LABEL,
     registry::component::{COMPONENT_VALUE, component_label},
 };
 use quorate_tls::{Acceptor, Mode, TlsError};
@@ -49,7 +50,6 @@ pub(crate) use self::peers::{LinkHealth, Peers};
 use crate::{
     components::Components,
     control_groups::{ControlGroupError, ControlGroups},
-    identity::PROTOCOL_LABEL,
     link::{SECURED, can_serve},
     metrics::WorkerMetrics,
     process::Watchdog,
@@ -348,6 +348,7 @@ fn profile(
 fn labels(options: &WorkerOptions, components: &Components) -> BTreeMap<String, String> {
     let mut labels = options.labels.clone();
     if labels.len() < quorate_core::base::label::LABELS_MAX {
+        // Without this label, coordinators of 0.6.0 give a worker no shards.
         labels.insert(PROTOCOL_LABEL.0.to_owned(), PROTOCOL_LABEL.1.to_owned());
     }
     let known = components.names().map(component_label);
@@ -371,9 +372,7 @@ fn acceptor(security: &Security, secures: Option<bool>) -> Result<Acceptor, Work
         security.certificates().filter(|it| secures.unwrap_or_else(|| can_serve(it)));
     match certificates {
         // Senders without a certificate present a ticket.
-        Some(certificates) => {
-            Ok(Acceptor::of_anybody(Mode::Tls, certificates.clone())?.monitored())
-        }
+        Some(certificates) => Ok(Acceptor::of_anybody(Mode::Tls, certificates.clone())?),
         None if secures == Some(true) => Err(WorkerError::NoCertificate),
         None => {
             if security.is_secured() {

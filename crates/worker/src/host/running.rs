@@ -3,7 +3,7 @@
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -32,7 +32,6 @@ use super::{
     undelivered::Undelivered,
 };
 use crate::{
-    caller::stranded,
     command::STOP_GRACE,
     components::Component,
     control_groups::ControlGroups,
@@ -57,8 +56,7 @@ pub(super) struct WorkerContext {
     pub(super) problems: Problems,
     pub(super) limits: WorkerLimits,
     pub(super) watchdog: Watchdog,
-    /// Whether the cluster is known to have no worker of release 0.1.
-    pub(super) workers_are_current: Arc<AtomicBool>,
+
     /// How long the worker's lease on its partitions lasts after a keep-alive.
     pub(super) session_ttl: Duration,
     /// The control groups that limit commands, if configured.
@@ -135,7 +133,6 @@ impl WorkerContext {
                 state: None,
                 state_handle: running.state.clone(),
                 state_ttl: running.setup.state_ttl,
-                workers_are_current: self.workers_are_current.clone(),
                 batches: Arc::default(),
                 failed,
                 busy_us: running.busy_us.clone(),
@@ -350,13 +347,12 @@ impl Running {
             return async move { while ended.changed().await.is_ok() {} }.boxed();
         };
 
-        let (client, flow) = (worker.client.clone(), worker.flow.clone());
-        let (name, state) = (self.name.clone(), self.state.clone());
-        let Self { id, started_at, .. } = *self;
+        let flow = worker.flow.clone();
+        let state = self.state.clone();
+        let id = self.id;
         let quiet = async move {
             if !is_drained {
                 callers.redelivered().await;
-                stranded::redelivered(&client, &name, started_at).await;
             }
             while !flow.with(|flow| flow.hold_callers(id)) {
                 sleep(Duration::from_millis(10)).await;

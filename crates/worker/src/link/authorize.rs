@@ -6,16 +6,13 @@
 
 use std::{
     collections::BTreeSet,
-    sync::{
-        Arc, OnceLock, Weak,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, OnceLock, Weak},
     time::Duration,
 };
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use quorate_client::{Client, Code, Error, dataflow::senders};
+use quorate_client::{Client, Error, dataflow::senders};
 use quorate_core::SessionId;
 use quorate_proto::v1;
 use tokio::time::sleep;
@@ -44,8 +41,6 @@ struct Checker {
     client: Client,
     session: SessionId,
     grants: Mutex<Vec<Weak<Grant>>>,
-    /// Whether the last coordinator that responded was too old to check senders.
-    is_unenforced: AtomicBool,
 }
 
 /// The credentials of one link's sender, and the networks that it is authorized for.
@@ -67,8 +62,7 @@ pub(super) struct Permit {
 
 impl Authorizer {
     pub(crate) fn start(client: Client, session: SessionId) -> Self {
-        let (grants, is_unenforced) = (Mutex::default(), AtomicBool::new(false));
-        let checker = Arc::new(Checker { client, session, grants, is_unenforced });
+        let checker = Arc::new(Checker { client, session, grants: Mutex::default() });
         let rechecks = tokio::spawn(checker.clone().recheck_forever());
         Self { checker, _rechecks: Arc::new(AbortOnDropHandle::new(rechecks)) }
     }
@@ -120,8 +114,7 @@ impl Permit {
         }
         match self.authorizer.checker.check(vec![self.grant.sender(network)]).await {
             Ok(verdicts) => verdicts.iter().try_for_each(enforce)?,
-            // As in release 0.1, any trusted certificate will do.
-            Err(error) if error.code() == Code::Unimplemented && self.grant.ticket.is_empty() => {}
+
             Err(error) => {
                 let why = format!("the worker cannot check permissions: {error}");
                 return Err(Status::failed_precondition(why));
@@ -151,17 +144,7 @@ impl Grant {
 impl Checker {
     async fn check(&self, senders: Vec<v1::LinkSender>) -> Result<Vec<v1::SenderVerdict>, Error> {
         let checked = senders::check(&self.client, self.session, senders).timeout(CHECK_TIMEOUT);
-        let checked = checked.await.map(|response| response.value);
-        match &checked {
-            Ok(_) => self.is_unenforced.store(false, Ordering::Relaxed),
-            Err(error) if error.code() != Code::Unimplemented => {}
-            Err(_) if self.is_unenforced.swap(true, Ordering::Relaxed) => {}
-            Err(_) => tracing::warn!(
-                "roles are not enforced on links to this worker until all coordinators are upgraded: any \
-                 certificate signed by the CA can send messages, and no token can"
-            ),
-        }
-        checked
+        checked.await.map(|response| response.value)
     }
 
     async fn recheck_forever(self: Arc<Self>) {

@@ -1,6 +1,6 @@
 //! The client side of a link.
 
-use std::{error::Error as _, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::stream;
@@ -18,10 +18,6 @@ use super::{
 use crate::{denial::is_denial, flow::PeerId, shared_flow::SharedFlow};
 
 const NO_TLS: &str = "it requires TLS: provide a CA, and a client certificate or a token";
-const OLD_COORDINATOR: &str =
-    "a client certificate is required until all coordinators are upgraded";
-const CLOSED_WITHOUT_CERTIFICATE: &str =
-    "it closed the connection; a worker of release 0.1 requires a client certificate, not a token";
 
 /// The reason why a link could not be established, or has ended.
 #[derive(Debug, thiserror::Error)]
@@ -130,9 +126,7 @@ pub(crate) async fn connect(
     let incoming = match timeout(GREETING_TIMEOUT, answered).await {
         Ok(Ok((incoming, Some(v1::LinkFrame { greeting: Some(_), .. })))) => incoming,
         Ok(Ok(_)) => return Err(CallError::Refused("it did not identify itself".into())),
-        Ok(Err(status)) if status.source().is_some() && lacks_certificate(identity, address) => {
-            return Err(CallError::Denied(CLOSED_WITHOUT_CERTIFICATE.into()));
-        }
+
         Ok(Err(status)) => return Err(CallError::of_status(&status, CallError::Refused)),
         Err(_) => {
             return Err(CallError::Refused(format!("no response within {GREETING_TIMEOUT:?}")));
@@ -154,19 +148,10 @@ async fn ticket(identity: &Identity, peer: &PeerId, address: &str) -> Result<Byt
     match issue.timeout(CHECK_TIMEOUT).await {
         Ok(response) => Ok(response.value),
         Err(error) if is_denial(&error) => Err(CallError::Denied(error.message().to_owned())),
-        Err(error) if error.code() != Code::Unimplemented => {
+        Err(error) => {
             Err(CallError::Connect(format!("no coordinator has issued a ticket: {error}")))
         }
-        Err(_) if lacks_certificate(identity, address) => {
-            Err(CallError::Denied(OLD_COORDINATOR.into()))
-        }
-        Err(_) => Ok(Bytes::new()),
     }
-}
-
-fn lacks_certificate(identity: &Identity, address: &str) -> bool {
-    let certificates = identity.client.security().certificates();
-    address.starts_with(SECURED) && certificates.is_none_or(|it| it.now().certificate().is_none())
 }
 
 /// Builds a connector, with TLS if the address's scheme requires it.

@@ -9,7 +9,7 @@ use std::{
     io,
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicU64, Ordering},
     },
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
@@ -65,8 +65,7 @@ pub(crate) struct InstanceOptions {
     pub(crate) state_handle: Arc<StateHandle>,
     /// The time to live of a saved value.
     pub(crate) state_ttl: Option<Duration>,
-    /// Whether the cluster is known to have no worker of release 0.1.
-    pub(crate) workers_are_current: Arc<AtomicBool>,
+
     /// Locked while a batch is recorded, so that no message is recorded in two batches.
     pub(crate) batches: Arc<Mutex<BatchLog>>,
     pub(crate) failed: Arc<DeadLetterQueue>,

@@ -107,8 +107,7 @@ impl Record {
     }
 }
 
-/// An item that a source yields. A `detail` is stored with the position, in an entry that workers
-/// of release 0.1 ignore.
+/// An item that a source yields. A `detail` is stored with the position.
 #[derive(Debug)]
 pub(crate) enum Item {
     /// `receipt` gets the result when the message is finished.

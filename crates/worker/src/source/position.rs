@@ -1,16 +1,16 @@
 //! A source's offset, as it is stored.
 //!
-//! `networks/NETWORK/position/PROCESS` holds `NUMBER TAKEOVERS POSITION`, as release 0.1 reads and writes it.
+//! `networks/NETWORK/position/PROCESS` holds `NUMBER TAKEOVERS POSITION`.
 //! `networks/NETWORK/source/PROCESS` holds `NUMBER SALT DETAIL`, and is valid only while the two numbers are equal: else a
 //! worker of 0.1 has moved the position, with its own ids. Likewise, `networks/NETWORK/sent/PROCESS` holds `NUMBER BOUND`,
-//! which workers before 0.3 do not update.
+//! which workers before 0.3 did not update.
 
 use bytes::Bytes;
 use quorate_client::TransactionBuilder;
 
 use crate::{message::MessageId, store::ProcessStore};
 
-/// More than a source can have in flight.
+/// How far the number of an offset without a salt has jumped each time that its ids were renewed.
 const NUMBER_GAP: u64 = 1 << 32;
 
 /// A source's committed offset, with the data from which its message ids are derived.
@@ -75,12 +75,8 @@ impl StoredPosition {
     }
 
     /// Ensures that later messages get ids that no earlier one had.
-    pub(super) fn renew_ids(&mut self, stable: bool) {
-        if stable {
-            self.salt = rand::random::<u64>().max(1);
-        } else {
-            (self.salt, self.number) = (0, self.number + NUMBER_GAP);
-        }
+    pub(super) fn renew_ids(&mut self) {
+        self.salt = rand::random::<u64>().max(1);
     }
 }
 

@@ -5,7 +5,6 @@ use quorate_client::{Client, Error, TransactionBuilder};
 use quorate_core::{Name, Record, internal::network_key};
 
 use super::position::{StoredPosition, parse, text};
-use crate::identity::all_workers_are_current;
 
 /// A source's stored offset, read in order to replace it.
 #[derive(Debug, Clone)]
@@ -32,7 +31,7 @@ impl Rewind {
         // The number continues, so that later messages settle the deduplication records of earlier ones.
         let (number, _, position) = parsed.unwrap_or_default();
         let mut stored = StoredPosition { number, position, ..StoredPosition::default() };
-        stored.renew_ids(all_workers_are_current(client).await?);
+        stored.renew_ids();
         Ok(Self { keys, exists: found.is_some(), stored })
     }
 

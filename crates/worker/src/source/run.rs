@@ -31,7 +31,6 @@ use crate::{
     directory::{PORT, Placement},
     failed::{DeadLetterQueue, EXCERPT_BYTES, PendingDeadLetter},
     flow::{DoneNumbers, Outgoing, ProcessId, ProcessName, RootEvent},
-    identity::all_workers_are_current,
     message::{Cause, Message, MessageId, Origin},
     problems::ProblemKind,
     process::{Failure, FailureKind, ProcessContext},
@@ -79,8 +78,8 @@ struct Running {
     /// [`Origin::source`] of its messages.
     origin: u64,
     stored: StoredPosition,
-    /// The salt for records without a position, which no other run replays, and whether their ids are stable ones.
-    run_salt: (u64, bool),
+    /// The salt for records without a position, which no other run replays.
+    run_salt: u64,
     spilled: Spilled,
     /// How many of this run's first messages are spilled ones.
     replayed: u64,
@@ -124,7 +123,7 @@ pub(crate) async fn run(options: SourceOptions) {
         origin: Origin::of_source(network.as_str(), process.as_str(), 0, 0).source,
         options,
         stored: StoredPosition::default(),
-        run_salt: (rand::random(), false),
+        run_salt: rand::random(),
         spilled: Spilled::default(),
         replayed: 0,
         source: None,
@@ -189,10 +188,9 @@ impl Running {
             }
             backoff.wait().await;
         };
-        self.run_salt.1 = uses_stable_ids(&store).await;
         let mut stored = found.clone().unwrap_or_default();
-        if found.is_none() && self.run_salt.1 {
-            stored.renew_ids(true);
+        if found.is_none() {
+            stored.renew_ids();
         }
         if found.is_some() {
             self.replay = Replay::begin(&store, self.origin, stored.bound).await;
@@ -389,7 +387,7 @@ impl Running {
                 self.settle().await;
                 let mut next =
                     StoredPosition { position: Some(position), detail, ..self.stored.clone() };
-                next.renew_ids(uses_stable_ids(&self.options.store).await);
+                next.renew_ids();
                 (next.bound, self.replay.bound) = (Some(0), 0);
                 self.write(next).await;
             }
@@ -452,13 +450,12 @@ impl Running {
         if self.source.as_ref().is_some_and(|source| source.has_unique_offsets()) {
             return self.stored.id_by_offset(origin.source, &[&record.position, detail].concat());
         }
-        let (salt, is_stable) = match self.stored.salt {
+        let salt = match self.stored.salt {
             _ if record.position.is_empty() => self.run_salt,
             0 => return MessageId::of_origin(origin),
-            salt => (salt, true),
+            salt => salt,
         };
-        let id = MessageId::salted(salt, origin.number, &record.position);
-        if is_stable { id.into_stable() } else { id }
+        MessageId::salted(salt, origin.number, &record.position).into_stable()
     }
 
     fn outgoing(&self, id: MessageId, Record { key, data, port, .. }: Record) -> Outgoing {
@@ -570,10 +567,7 @@ impl Running {
         if count == 0 && self.replayed <= self.written {
             return;
         }
-        if !self.run_salt.1 {
-            let text = "unfinished messages are saved, and wait until a worker newer than 0.1 runs this source";
-            self.options.context.problems.note(ProblemKind::Source, text);
-        }
+
         let store = ProcessStore { fence: Fence::Session, ..self.options.store };
         let why = match timeout(SPILL_MAX, Spilled::add(&store, messages, self.options.placement))
             .await
@@ -585,8 +579,4 @@ impl Running {
         let ProcessName { network, process } = &store.name;
         tracing::error!(%network, %process, count, why, "cannot save unfinished messages; they may be lost");
     }
-}
-
-async fn uses_stable_ids(store: &ProcessStore) -> bool {
-    store.read("the list of workers", || all_workers_are_current(&store.client)).await
 }

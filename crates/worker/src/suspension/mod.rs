@@ -21,14 +21,9 @@
 
 mod follow;
 
-use std::collections::BTreeSet;
-
-use quorate_client::{Client, Error};
-use quorate_core::{Name, NetworkSpec, registry::component::component_label};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::follow::Suspensions;
-use crate::identity::is_current;
 
 /// A change that has begun and is not complete. Stored as JSON.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,19 +42,4 @@ impl Journal {
     pub fn decode(value: &[u8]) -> Self {
         serde_json::from_slice(value).unwrap_or_default()
     }
-}
-
-/// Returns the workers of release 0.1 that have a component of the network. They ignore a
-/// suspension.
-///
-/// # Errors
-/// Fails if the cluster is unreachable or denies the read.
-pub async fn outdated_workers(client: &Client, spec: &NetworkSpec) -> Result<Vec<Name>, Error> {
-    let used: BTreeSet<_> =
-        spec.processes.iter().map(|it| component_label(&it.component)).collect();
-    let outdated = client.list_workers().await?.value.into_iter().filter(|found| {
-        let labels = &found.worker.value.labels;
-        !is_current(labels) && labels.keys().any(|label| used.contains(label))
-    });
-    Ok(outdated.map(|found| found.name).collect())
 }

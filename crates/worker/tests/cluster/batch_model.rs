@@ -8,7 +8,6 @@ const CRASHES: u8 = 2;
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Flaw {
-    /// Release 0.1.
     NoRecord,
     SendsBeforeRecording,
     OriginOfOldestMember,

@@ -114,28 +114,6 @@ async fn a_caller_redelivers_under_the_old_definition_after_a_kill() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
-async fn a_new_worker_waits_for_an_announced_caller_before_it_drains() {
-    let mut rig = Rig::start().await;
-    rig.apply("", &["pass1", "count", "sink"]).await;
-    let announcement = "networks/net/status/caller/pass1/0000000000000001";
-    rig.cluster.client.put(announcement, "").await.unwrap();
-    rig.cluster.kill("w1").await;
-    rig.submit(&["pass1", "pass2", "count", "sink"]).await;
-    rig.worker("w2");
-    waits_for(&rig, "worker w2").await;
-
-    // Twice the time that a caller without an announcement has.
-    tokio::time::sleep(Duration::from_secs(4)).await;
-    rig.caller("pass1").await.send("k", "late").await.unwrap().finished().await.unwrap();
-    assert_eq!(processes(&rig).await, 3, "it finished under the old definition");
-
-    rig.cluster.client.delete(announcement).await.unwrap();
-    rig.deployed().await;
-    rig.cluster.end().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow"]
 async fn a_caller_that_cannot_reach_the_new_worker_does_not_block_a_deployment() {
     let mut rig = Rig::start().await;
     rig.set_down(true);

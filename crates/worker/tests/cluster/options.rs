@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, path::Path};
 
-use quorate_client::dataflow::network_file::{Format, parse_with_options};
+use quorate_client::dataflow::network_file::{Format, parse_definition};
 use quorate_testkit::internal::{DEADLINE, until};
 use quorate_worker::{Caller, CallerOptions, Components, Failure, Message, Output, Process};
 
@@ -69,11 +69,9 @@ impl Process for Answer {
 #[ignore = "slow"]
 async fn outputs_are_routed_by_the_configured_ports_and_keys() {
     let mut cluster = Cluster::start().await;
-    let read = |text: &str| parse_with_options(text, Format::Toml, Path::new("net.toml")).unwrap();
-    let (spec, options) = read(NETWORK);
+    let read = |text: &str| parse_definition(text, Format::Toml, Path::new("net.toml")).unwrap();
     let net = name("net");
-    cluster.client.put_flow_options(&net, &options).await.unwrap();
-    cluster.client.apply_network(&net, spec).await.unwrap();
+    cluster.client.apply_definition(&net, read(NETWORK)).await.unwrap();
     let components = Components::default()
         .configured_process("sort", |config| Sort { least: config["least"].as_u64().unwrap() })
         .configured_process("answer", |config| Answer(config.as_str().unwrap().to_owned()));
@@ -92,8 +90,8 @@ async fn outputs_are_routed_by_the_configured_ports_and_keys() {
     assert_eq!(answered.iter().map(|it| &it[..]).collect::<Vec<_>>(), [b"high1", b"high2"]);
 
     // A process that is configured otherwise begins anew.
-    let (_, options) = read(&NETWORK.replace("least = 100", "least = 200"));
-    cluster.client.put_flow_options(&net, &options).await.unwrap();
+    let changed = read(&NETWORK.replace("least = 100", "least = 200"));
+    cluster.client.apply_definition(&net, changed).await.unwrap();
     until("the new configuration applies", async || ask(150).await == "low").await;
     cluster.end().await;
 }

@@ -198,7 +198,7 @@ impl Rig {
         assert!(applied.unwrap().value.is_pending);
     }
 
-    /// Switches at once, as a cluster below feature level 9 does.
+    /// Switches without a drain.
     pub(crate) async fn apply_undrained(&self, stages: &[&str]) {
         let (coordinator, spec) =
             (self.cluster.node.coordinator(), Self::definition("", stages).spec);

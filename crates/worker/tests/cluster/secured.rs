@@ -7,12 +7,11 @@ use std::{
 };
 
 use quorate_client::{
-    Client, ClientConfig, Reason,
+    Client, ClientConfig,
     access::security::{Files, Security},
 };
 use quorate_core::{AccountName, Role, Token};
 use quorate_node::config::{self, SecurityMode};
-use quorate_testkit::internal::until;
 use quorate_tls::{Authority, Purpose, Secret};
 
 use crate::{Cluster, name};
@@ -70,13 +69,7 @@ impl Cluster {
     /// Creates an account with these permissions, or changes them.
     pub(crate) async fn allow(&self, account: &str, permissions: &[&str]) {
         let role = Role { permissions: permissions.iter().map(|it| it.parse().unwrap()).collect() };
-        until("the cluster has roles", async || {
-            match self.client.put_role(&name(account), role.clone()).await {
-                Err(error) if error.reason() == Some(Reason::LevelTooLow) => false,
-                result => result.map(|_| true).unwrap(),
-            }
-        })
-        .await;
+        self.client.put_role(&name(account), role).await.unwrap();
         self.client.put_account(&account_name(account), [name(account)]).await.unwrap();
     }
 

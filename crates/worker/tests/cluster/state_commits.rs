@@ -1,12 +1,12 @@
-//! What a stateful process writes to the store: few records, in a format that every registered worker reads.
+//! What a stateful process writes to the store: few records.
 
-use std::{num::NonZeroU64, time::Duration};
+use std::num::NonZeroU64;
 
-use quorate_client::{SessionOptions, WorkerProfile, entries};
-use quorate_core::registry::component::COMPONENT_LABEL;
+use quorate_client::entries;
+use quorate_core::Record;
 use quorate_testkit::internal::until;
 
-use crate::{name, rig::Rig};
+use crate::rig::Rig;
 
 async fn count(rig: &Rig, area: &str) -> u64 {
     rig.cluster.client.count(entries(format!("networks/net/{area}/"))).await.unwrap().value
@@ -109,18 +109,34 @@ async fn a_corrupt_record_stops_the_process_until_it_is_deleted() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
-async fn beside_a_released_worker_marks_are_written_and_a_corrupt_one_counts_nothing_twice() {
-    let mut rig = Rig::without_workers().await;
-    let client = rig.cluster.client.clone();
-    // A long TTL, so that this worker stays registered under load.
-    let session = client.open_session(SessionOptions::new(Duration::from_secs(60))).await.unwrap();
-    let labels = [(format!("{COMPONENT_LABEL}other"), "known".into())].into();
-    let profile = WorkerProfile { address: "127.0.0.1:1".into(), labels, ..Default::default() };
-    client.register_worker(&name("old"), session.id(), profile).await.unwrap();
-    rig.worker("w1");
-    corrupt(&mut rig, "marks").await;
+async fn messages_with_a_stored_mark_are_not_counted_again_even_if_it_is_corrupt() {
+    // A first run shows the ids that the source gives its messages.
+    let mut rig = Rig::start().await;
+    rig.feed(0..3);
+    rig.apply("", &["log", "sink"]).await;
     rig.reaches("position/", 3).await;
-    assert_eq!((rig.sum("state/").await, rig.distinct_ids()), (3, 3));
-    assert_eq!(count(&rig, "commits").await, 0);
+    rig.cluster.stop("w1").await;
+    let first_run = std::mem::take(&mut *rig.controls.delivered.lock());
+
+    // The source goes back to its beginning with the same salt, so it sends the same ids again.
+    let client = rig.cluster.client.clone();
+    let source = client.get("networks/net/source/log").await.unwrap().value.unwrap();
+    let Record::Entry(source) = &source.value else { panic!("not an entry") };
+    let salt = str::from_utf8(&source.value).unwrap().split(' ').nth(1).unwrap();
+    client.put("networks/net/source/log", format!("0 {salt}")).await.unwrap();
+    client.put("networks/net/position/log", "0 0").await.unwrap();
+
+    let marks: [&[u8]; 2] =
+        [b"\x01\x02\x03\x01\x03out\x01k\x06stored\x00", b"\x01\x01\x01\x01\xfd"];
+    for (message, mark) in first_run.iter().zip(marks) {
+        client.put(format!("networks/net/marks/count/{}", message.id), mark).await.unwrap();
+    }
+    rig.apply_undrained(&["log", "count", "sink"]).await;
+    rig.worker("w2");
+    rig.reaches("position/", 3).await;
+
+    assert_eq!((rig.sum("state/").await, rig.distinct_ids()), (1, 3));
+    assert!(rig.controls.delivered.lock().iter().any(|message| message.data == "stored"));
+    rig.alerts("state_corrupt/net/count", "marks/count/").await;
     rig.cluster.end().await;
 }

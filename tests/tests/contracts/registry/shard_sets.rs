@@ -2,9 +2,9 @@
 
 use futures::future::join_all;
 use quorate_client::{Error, Reason, registry::shard_sets::ShardSetOptions};
-use quorate_core::{ApplyOutcome, Level, fixtures::name, internal::shard_set::ShardSet};
+use quorate_core::{ApplyOutcome, fixtures::name, internal::shard_set::ShardSet};
 use quorate_testkit::{
-    SimCluster, SimOptions,
+    SimCluster,
     internal::{simulated, until},
 };
 
@@ -118,12 +118,4 @@ async fn a_dry_run_is_refused_like_the_resize_and_changes_nothing() {
     assert_eq!(refusal(in_use), (Reason::PreconditionFailed, "force".to_owned()));
     assert_eq!(client.delete_shard_set(&carts).force().await.unwrap().value.set.workers, 1);
     assert_eq!(client.list_shard_sets().await.unwrap().value, []);
-}
-
-#[tokio::test(crate = "simulated")]
-async fn the_library_creates_its_set_in_a_cluster_at_the_first_feature_level() {
-    let cluster = SimCluster::start_at(Level::OLDEST, SimOptions::default()).await.unwrap();
-    cluster.wait_until_serving().await;
-    let copy = cluster.program().connect().shards("carts", 4).serve_at("copy:1").await.unwrap();
-    until("the copy owns all shards", async || copy.owned().len() == 4).await;
 }

@@ -1,38 +1,20 @@
-//! The views: what their rows say, their pages, past revisions and errors, and the same rows from a cluster without views.
+//! The views: what their rows say, their pages, past revisions and errors.
 
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
-};
-
-use futures::FutureExt as _;
-use http_body_util::{BodyExt as _, Full};
-use prost::Message as _;
 use quorate_client::{
-    Client, ClientConfig, ErrorKind,
-    access::security::Security,
-    internal::{Embedding, InProcess, Mirror, ViewWatch, view_filter},
+    Client,
     streams::views::{Route, RouteState},
 };
 use quorate_core::{
-    Kind, MemberId, NetworkSpec, Revision,
+    MemberId, NetworkSpec, Revision,
     fixtures::{chain, name, partition},
 };
-use quorate_proto::{ConvertError, Reason, v1};
+use quorate_proto::Reason;
 use quorate_testkit::{
     SimCluster,
     internal::{Channel, simulated, until},
 };
 use serde_json::{Value, json};
-use tokio::time::{Instant, timeout_at};
-use tonic::{
-    Code, Status,
-    body::Body,
-    codegen::{Service as _, http},
-};
+use tonic::Code;
 
 use crate::raw::{must, send};
 
@@ -214,95 +196,4 @@ async fn a_mistake_is_an_error_and_not_an_empty_list() {
         let status = send(&world.channel, method, &request).await.unwrap_err();
         assert_eq!(status.code(), code, "{method} {request}: {status}");
     }
-}
-
-/// Returns a client whose coordinator refuses views until `is_upgraded`, as the last release does.
-fn older_client(channel: Channel, is_upgraded: Arc<AtomicBool>) -> Client {
-    let proxy: InProcess = Arc::new(move |request| {
-        forward(channel.clone(), request, is_upgraded.load(Ordering::SeqCst)).boxed()
-    });
-    let mut embedding = Embedding::default();
-    embedding.in_process = Some(Arc::new(move |_: &_| proxy.clone()));
-    embedding.client(ClientConfig::new(["older:1"]), Security::default()).unwrap()
-}
-
-async fn forward(
-    mut channel: Channel,
-    request: http::Request<Body>,
-    has_views: bool,
-) -> http::Response<Body> {
-    let (head, mut body) = request.into_parts();
-    match head.uri.path().rsplit('/').next().filter(|_| !has_views) {
-        Some("ListRoutes" | "ListGrants" | "ListPaths") => {
-            return Status::unimplemented("").into_http();
-        }
-        Some("Watch") => {
-            let frame = body.collect().await.unwrap().to_bytes();
-            let filter = v1::WatchRequest::decode(&frame[5..]).unwrap().filter.unwrap();
-            if filter.kinds().any(|it| it >= v1::Kind::Route) {
-                return Status::from(ConvertError::new("filter.kinds[0]", "unknown kind"))
-                    .into_http();
-            }
-            body = Body::new(Full::new(frame));
-        }
-        _ => {}
-    }
-    channel.call(http::Request::from_parts(head, body)).await.unwrap()
-}
-
-/// One view, from a coordinator with views and from one without.
-struct Followers([(ViewWatch, Mirror); 2]);
-
-impl Followers {
-    async fn assert_equal_after(&mut self, time: Duration) {
-        let end = Instant::now() + time;
-        let following = self.0.iter_mut().map(async |(watch, mirror)| {
-            while let Ok(event) = timeout_at(end, watch.next()).await {
-                mirror.apply(event.unwrap(), |_, _, _| {});
-            }
-        });
-        futures::future::join_all(following).await;
-        assert!(!self.0[0].1.records().is_empty());
-        assert_eq!(self.0[0].1.records(), self.0[1].1.records());
-    }
-}
-
-#[tokio::test(crate = "simulated")]
-async fn a_client_of_an_older_cluster_computes_the_same_rows() {
-    let world = World::start().await;
-    let is_upgraded = Arc::new(AtomicBool::new(false));
-    let older = older_client(world.channel.clone(), is_upgraded.clone());
-    assert_eq!(older.list_routes(None).await.unwrap().value, world.routes().await);
-    assert_eq!(older.list_grants(Some(&name("x"))).await.unwrap_err().kind(), ErrorKind::NotFound);
-    assert_eq!(
-        older.list_paths(None).at_revision(Revision(1)).await.unwrap_err().code(),
-        Code::Unimplemented
-    );
-
-    let mut views =
-        [(Kind::Route, "n"), (Kind::Grant, "gpus"), (Kind::Path, "n")].map(|(kind, parent)| {
-            let filter = view_filter(kind, Some(&name(parent)));
-            Followers(
-                [&world.client, &older]
-                    .map(|it| (ViewWatch::new(it, filter.clone()), Mirror::default())),
-            )
-        });
-    let mut compare = async |seconds| {
-        futures::future::join_all(
-            views.iter_mut().map(|it| it.assert_equal_after(Duration::from_secs(seconds))),
-        )
-        .await;
-    };
-    compare(1).await;
-    world.register("b:2").await;
-    compare(1).await;
-    world.report(&world.routes().await[0], "failed", "no disk").await;
-    compare(2).await;
-    world.client.apply_network(&name("n"), spec(2)).await.unwrap();
-    compare(2).await;
-
-    is_upgraded.store(true, Ordering::SeqCst);
-    compare(30).await;
-    world.register("c:3").await;
-    compare(1).await;
 }

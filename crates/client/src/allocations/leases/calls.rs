@@ -8,7 +8,6 @@ use crate::{
     call::{Call, Carried, Operation, Write, rpc},
     client::Client,
     error::Error,
-    registry::ownership::calls::if_supported,
 };
 
 pub(super) fn change_request(name: &str, change: &PoolChange) -> v1::ChangePoolRequest {
@@ -89,16 +88,12 @@ impl Operation for Enqueue {
     }
 }
 
-/// Reports what a worker uses of its grants. Returns false if the cluster has no leases.
+/// Reports what a worker uses of its grants.
 ///
 /// # Errors
 /// Fails if the cluster is unavailable, or the session has ended.
-pub async fn report_use(
-    client: &Client,
-    session: SessionId,
-    uses: Vec<Use>,
-) -> Result<bool, Error> {
-    if_supported(client, ReportUse(session, uses)).await
+pub async fn report_use(client: &Client, session: SessionId, uses: Vec<Use>) -> Result<(), Error> {
+    Call::new(client, ReportUse(session, uses)).await.map(drop)
 }
 
 #[derive(Debug, Clone)]

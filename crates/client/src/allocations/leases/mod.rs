@@ -40,7 +40,7 @@ impl Client {
     }
 }
 
-/// A pool. Its calls fail with reason `LEVEL_TOO_LOW` or code `Unimplemented` on a cluster below feature level 10.
+/// A pool.
 #[derive(Debug, Clone)]
 pub struct PoolHandle {
     client: Client,
@@ -78,7 +78,7 @@ impl PoolHandle {
     }
 
     /// Creates the pool unless it exists, atomically, and returns whether it did. An existing pool stays as it is, and
-    /// `settings` are then ignored. It needs feature level 12.
+    /// `settings` are then ignored.
     ///
     /// ```no_run
     /// # async fn example(client: quorate_client::Client) -> Result<(), Box<dyn std::error::Error>> {

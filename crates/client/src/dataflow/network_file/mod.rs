@@ -35,9 +35,6 @@ pub use to_toml::{definition_to_toml, to_toml};
 use document::Node;
 use field::{Field, Invalid};
 
-pub use crate::compat::network_file::{
-    parse_with_options, read_with_options, to_toml_with_options,
-};
 use crate::{
     SupposedWorker,
     dataflow::definition::{NetworkDefinition, NetworkOptions},

@@ -1,4 +1,4 @@
-//! The calls of `HolderService`, with what they come to on a cluster below feature level 10.
+//! The calls of `HolderService`.
 
 use std::collections::BTreeMap;
 
@@ -14,29 +14,16 @@ use quorate_proto::{
     convert::write::{partition_id, required_epoch},
     v1::{self, ReportType, ShareState},
 };
-use tonic::Code;
 
 use crate::{
     call::{Call, Carried, Operation, rpc},
     client::Client,
     error::Error,
-    sessions::session,
 };
-
-/// Makes a call. Returns false if the cluster is too old for it.
-pub(crate) async fn if_supported<O: Operation>(client: &Client, call: O) -> Result<bool, Error> {
-    match Call::new(client, call).await {
-        Ok(_) => Ok(true),
-        Err(error) if error.code() == Code::Unimplemented => Ok(false),
-        Err(error) if error.reason() == Some(Reason::LevelTooLow) => Ok(false),
-        Err(error) => Err(error),
-    }
-}
 
 /// Ends the session of a dead holder. Succeeds if it has already ended.
 pub(super) async fn end_crashed(client: &Client, id: SessionId) -> Result<(), Error> {
-    match if_supported(client, Crashed(id)).await {
-        Ok(false) => session::close(client, id).await,
+    match Call::new(client, Crashed(id)).await {
         Err(error) if error.reason() != Some(Reason::SessionExpired) => Err(error),
         _ => Ok(()),
     }

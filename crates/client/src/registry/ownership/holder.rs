@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::{
     Ownership, OwnershipEvent, Stage,
-    calls::{AnnounceStop, end_crashed, if_supported},
+    calls::{AnnounceStop, end_crashed},
     incarnation::Change,
     inquiry::Inquiry,
     lifecycle::{Directive, Lifecycle, Notice},
@@ -30,7 +30,10 @@ use super::{
     run_lock::{RunLock, with_run_lock},
 };
 use crate::{
-    call::log_limit::LogLimit, client::Client, error::Error, internal::when_some,
+    call::{Call, log_limit::LogLimit},
+    client::Client,
+    error::Error,
+    internal::when_some,
     sessions::session::Session,
 };
 
@@ -61,8 +64,7 @@ pub struct HolderOptions {
     pub handoff_timeout: Duration,
     /// How long its stop waits for its successors to warm up.
     pub stop_warm_up: Option<Duration>,
-    /// Whether it drains itself before a stop on a cluster below feature level 10, which ends a restart grace.
-    pub drains_older_cluster: bool,
+
     /// The lock that proves its death.
     pub lock: Option<Arc<RunLock>>,
     /// Where it puts the loads of its partitions.
@@ -79,7 +81,6 @@ impl Default for HolderOptions {
             load_timeout: None,
             handoff_timeout: Duration::from_secs(10),
             stop_warm_up: None,
-            drains_older_cluster: false,
             lock: None,
             loads: Loads::default(),
         }
@@ -228,20 +229,17 @@ impl Holder {
             return self.lifecycle.announced(false, None, Instant::now());
         };
         let (client, worker) = (self.client().clone(), self.worker().clone());
-        let HolderOptions { stop_warm_up, drains_older_cluster, .. } = self.options;
-        let stop =
-            AnnounceStop { worker: worker.clone(), session, warms_up: stop_warm_up.is_some() };
+        let stop = AnnounceStop {
+            worker: worker.clone(),
+            session,
+            warms_up: self.options.stop_warm_up.is_some(),
+        };
         let announce = async move {
-            let is_drained = match if_supported(&client, stop).await {
-                Ok(false) if drains_older_cluster => {
-                    client.drain_worker(&worker).await.map(|_| true)
-                }
-                announced => announced,
-            };
-            is_drained
+            Call::new(&client, stop)
+                .await
                 .inspect_err(|error| log::debug!(%worker, %error, "the stop was not announced"))
         };
-        let announce = timeout(ANNOUNCE_MAX, announce).map(|it| matches!(it, Ok(Ok(true))));
+        let announce = timeout(ANNOUNCE_MAX, announce).map(|it| matches!(it, Ok(Ok(_))));
         self.announcing = Some(announce.boxed());
     }
 

@@ -9,7 +9,6 @@ use quorate_core::{Name, SessionId, internal::policy::Share};
 use quorate_platform::log;
 use quorate_proto::Reason;
 use tokio::time::sleep;
-use tonic::Code;
 
 use super::{
     calls::GetShare,
@@ -77,7 +76,7 @@ impl Inquiry {
         if is_in_doubt(&error) || error.reason() == Some(Reason::NotFound) {
             return None;
         }
-        if error.code() != Code::Unimplemented && self.log.is_due() {
+        if self.log.is_due() {
             log::warn!(worker = %self.worker, %error, "cannot ask for the worker's share");
         }
         Some((question, Answer { share: Share::Unplanned, states: BTreeMap::new() }))

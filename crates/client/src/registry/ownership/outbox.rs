@@ -22,13 +22,14 @@ use tokio::{
 };
 
 use super::{
-    OwnedPartition,
-    calls::{ReportPartitions, if_supported},
-    is_in_doubt,
-    partition::has_ended,
+    OwnedPartition, calls::ReportPartitions, is_in_doubt, partition::has_ended,
     registration::RETRY_AFTER,
 };
-use crate::{call::log_limit::LogLimit, client::Client, internal::when_some};
+use crate::{
+    call::{Call, log_limit::LogLimit},
+    client::Client,
+    internal::when_some,
+};
 
 const LOADS_EVERY: Duration = Duration::from_secs(1);
 
@@ -111,19 +112,14 @@ impl Outbox {
     }
 
     fn send_next(&mut self) {
-        if self.sending.is_none()
-            && let Some(first) = self.queue.front()
-        {
-            // An older cluster refuses a whole batch for one report that it does not know.
-            let is_alike = |fact: &&Fact| needs_level_12(&fact.1) == needs_level_12(&first.1);
-            let count = self.queue.iter().take(REPORTS_MAX).take_while(is_alike).count();
+        if self.sending.is_none() && !self.queue.is_empty() {
+            let count = self.queue.len().min(REPORTS_MAX);
             let batch = self.queue.drain(..count).collect();
             self.sending = Some(send(self.client.clone(), self.session, batch).boxed());
         }
     }
 
-    /// Waits until a batch is stored or refused. Returns its facts if the cluster has refused them, as one does that is too
-    /// old for them. Cancel safe.
+    /// Waits until a batch is stored or refused. Returns its facts if the cluster has refused them. Cancel safe.
     pub(super) async fn sent(&mut self) -> Vec<Fact> {
         self.send_next();
         tokio::select! {
@@ -137,10 +133,6 @@ impl Outbox {
     }
 }
 
-fn needs_level_12(report: &Report) -> bool {
-    matches!(report, Report::TaskFailed(..) | Report::Kept(_) | Report::StateLost(_))
-}
-
 async fn send(client: Client, session: SessionId, batch: Vec<Fact>) -> Vec<Fact> {
     let reports = batch.iter().map(|(id, report, _)| (id.clone(), report.clone())).collect();
     let call = ReportPartitions(session, reports);
@@ -148,9 +140,8 @@ async fn send(client: Client, session: SessionId, batch: Vec<Fact>) -> Vec<Fact>
 
     loop {
         let retry_at = Instant::now() + RETRY_AFTER;
-        match if_supported(&client, call.clone()).await {
-            Ok(true) => return Vec::new(),
-            Ok(false) => return batch,
+        match Call::new(&client, call.clone()).await {
+            Ok(_) => return Vec::new(),
             Err(error) if error.reason() == Some(Reason::SessionExpired) => return Vec::new(),
             Err(error) if is_in_doubt(&error) => {
                 if log.is_due() {

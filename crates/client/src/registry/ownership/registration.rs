@@ -11,14 +11,11 @@ use quorate_platform::log;
 use quorate_proto::Reason;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::{
-    calls::{Declare, if_supported},
-    incarnation::Incarnation,
-    is_in_doubt,
-    run_lock::RunLock,
-};
+use super::{calls::Declare, incarnation::Incarnation, is_in_doubt, run_lock::RunLock};
 use crate::{
+    call::Call,
     client::Client,
+    cluster::{GetStatus, level},
     error::Error,
     registry::workers::WorkerProfile,
     sessions::session::{Session, SessionOptions},
@@ -59,13 +56,13 @@ impl Registration {
         pause: Duration,
         name_wait_timeout: Duration,
     ) -> BoxFuture<'static, Result<bool, Error>> {
-        let Self { client, worker, mut profile, lock, abilities, predecessor, .. } = self.clone();
+        let Self { client, worker, profile, lock, abilities, predecessor, .. } = self.clone();
         let session = session.clone();
         let register = async move {
             sleep(pause).await;
             let (give_up, mut logged) = (Instant::now() + name_wait_timeout, false);
             lock.iter().for_each(|lock| lock.record(&client, session.id()));
-            let mut has_replicas =
+            let has_replicas =
                 abilities.keeps_standbys || profile.labels.contains_key(RESIZABLE_LABEL.0);
             let mut is_declared =
                 !abilities.reports_loads && !abilities.keeps_state && !has_replicas;
@@ -76,12 +73,9 @@ impl Registration {
                     lock.end_dead_sessions(&client).await;
                 }
                 let registered = async {
+                    level::check(Call::new(&client, GetStatus)).await?;
                     if !is_declared {
-                        if !if_supported(&client, Declare(session.id(), abilities.clone())).await? {
-                            // An older coordinator refuses that watch, and without it a split would go unnoticed.
-                            has_replicas = false;
-                            profile.labels.remove(RESIZABLE_LABEL.0);
-                        }
+                        Call::new(&client, Declare(session.id(), abilities.clone())).await?;
                         is_declared = true;
                     }
                     // Only now, so that the leader expects this worker back and keeps its partitions for it.

@@ -60,8 +60,8 @@ pub(crate) struct Link {
     pub(crate) pool: EndpointPool,
     pub(crate) watermark: Watermark,
     pub(crate) embedding: Embedding,
-    /// Whether the cluster is known to open a session together with a write.
-    pub(crate) has_provisional_ids: AtomicBool,
+    /// Whether the cluster is known to be new enough: see [`crate::cluster::level`].
+    pub(crate) is_level_confirmed: AtomicBool,
     /// Shared by all watches, which fail together.
     pub(crate) watch_log: Mutex<LogLimit>,
 }

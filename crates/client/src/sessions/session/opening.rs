@@ -5,20 +5,18 @@
 //!                                                          \-> it does not: open the session by that id, to learn it
 //! ```
 //!
-//! The status takes one round trip, and only once. It shows that the cluster knows provisional ids. A write that had to find
-//! that out by trying could not be retried after a timeout.
+//! The status takes one round trip, and only once. It checks the feature level, and gives the cluster id and a revision for the
+//! provisional id.
 //!
 //! Invariant: all attempts of a write use one provisional id, which opens at most one session.
 
 use std::{
-    sync::{Arc, OnceLock, atomic::Ordering},
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
 use http::HeaderMap;
-use quorate_core::{
-    SessionId, base::level::WITH_PROVISIONAL_IDS, internal::provisional::provisional_id,
-};
+use quorate_core::{SessionId, internal::provisional::provisional_id};
 use quorate_platform::{log, random, task::inherit};
 use quorate_proto::{internal::InHeader as _, v1};
 use rand::RngExt as _;
@@ -28,8 +26,11 @@ use super::{OpenSession, close, remote::millis};
 use crate::{
     call::Call,
     client::Client,
-    cluster::GetStatus,
-    error::{Effect, Error, ErrorKind},
+    cluster::{
+        GetStatus,
+        level::{self, Support},
+    },
+    error::Error,
 };
 
 /// A session that is opened by the first call that carries it.
@@ -45,27 +46,16 @@ impl Opening {
     /// finds out, unless an earlier one has.
     ///
     /// # Errors
-    /// Fails if no coordinator responds.
+    /// Fails like [`level::check`].
     pub(crate) async fn prepare(
         status: Call<GetStatus>,
         ttl: Duration,
         label: String,
     ) -> Result<Option<Arc<Self>>, Error> {
         let client = status.client.clone();
-        let is_supported = &client.link().has_provisional_ids;
-        if !is_supported.load(Ordering::Relaxed) {
-            let status = match status.await {
-                Ok(status) => status,
-                Err(error) if error.kind() == ErrorKind::Rejected => return Ok(None),
-                Err(error) => return Err(error.before_write()),
-            };
-            // Without a leader, a separate call fails with a certain outcome for the write.
-            if status.value.level < WITH_PROVISIONAL_IDS || status.value.leader.is_none() {
-                return Ok(None);
-            }
-            let observed = client.watermark().observe(&status.header);
-            observed.map_err(|message| Error::wrong_cluster(Effect::None, message))?;
-            is_supported.store(true, Ordering::Relaxed);
+        // Without a leader, a separate call fails with a certain outcome for the write.
+        if level::check(status).await? == Support::Unknown {
+            return Ok(None);
         }
 
         let Some(cluster) = client.watermark().cluster_id() else { return Ok(None) };

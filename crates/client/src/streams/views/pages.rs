@@ -1,6 +1,6 @@
 //! Reads all pages of a view. Each page is a call with its own retries and timeout.
 //!
-//! If the coordinator has no views, or the listing's revision is compacted between two pages, the rows come from the
+//! If the listing's revision is compacted between two pages, the rows come from the
 //! snapshot of a watch instead.
 
 use bytes::Bytes;
@@ -9,9 +9,9 @@ use quorate_core::{
     internal::view::shard_of_key,
 };
 use quorate_proto::{ConvertError, ErrorDetails, Reason, convert::Header, v1};
-use tonic::{Code, Status};
+use tonic::Status;
 
-use super::watch::{ViewWatch, view_filter};
+use super::watch::{load_snapshot, view_filter, watch_from_snapshot};
 use crate::{
     call::{Call, Carried, Operation, Response, Safety, sent_mark::MarkingChannel},
     client::Client,
@@ -88,15 +88,8 @@ where
 {
     let query = call.operation.query().clone();
     let is_current = query.at_revision == Revision(0);
-    let needs_snapshot = |error: &Error| {
-        error.code() == Code::Unimplemented || error.reason() == Some(Reason::Compacted)
-    };
     match pages(&call, is_current).await {
-        Err(error) if is_current && needs_snapshot(&error) => {}
-        Err(error) if error.code() == Code::Unimplemented => {
-            let message = "this coordinator is of a release that cannot list a past revision";
-            return Err(Error::unimplemented(message));
-        }
+        Err(error) if is_current && error.reason() == Some(Reason::Compacted) => {}
         result => return result,
     }
 
@@ -146,9 +139,9 @@ impl Query {
     }
 
     async fn snapshot(&self, client: &Client, kind: Kind) -> Result<Response<Vec<Record>>, Error> {
-        let mut watch = ViewWatch::new(client, self.filter(kind));
+        let mut watch = watch_from_snapshot(client, self.filter(kind));
         let mut mirror = Mirror::default();
-        let revision = watch.load(&mut mirror).await?;
+        let revision = load_snapshot(&mut watch, &mut mirror).await?;
         let rows = mirror.records().values().map(|it| it.value.clone());
         let rows: Vec<_> = rows.filter(|it| self.keeps(it)).collect();
 

@@ -26,14 +26,12 @@ use quorate_proto::{
     v1,
 };
 use tokio::task::JoinHandle;
-use tonic::Code;
 
 use crate::{
     call::{Call, Carried, Operation, Response, direct, in_flight::InFlight, rpc},
     client::Client,
     error::Error,
     internal::has_seen_cluster,
-    keys::records::Count,
 };
 
 /// The rates of two clocks may differ by 1%, as for sessions.
@@ -99,18 +97,9 @@ impl Drop for Now {
 
 impl Moment {
     async fn ask(self, client: Client) -> Result<ResumeToken, Error> {
-        match Call::new(&client, Timeline).await {
-            Ok(Response { header, value: timeline }) => {
-                let elapsed = client.config().clock.now().saturating_sub(self.time);
-                Ok(self.start(header, applied_before(&timeline, elapsed)))
-            }
-            // A coordinator before 0.6.0 has no timeline. Without a revision that was seen, only its present one is known.
-            Err(error) if error.code() == Code::Unimplemented => {
-                let header = Call::new(&client, Count::nothing()).await?.header;
-                Ok(self.start(header, self.seen.unwrap_or(header.revision)))
-            }
-            Err(error) => Err(error),
-        }
+        let Response { header, value: timeline } = Call::new(&client, Timeline).await?;
+        let elapsed = client.config().clock.now().saturating_sub(self.time);
+        Ok(self.start(header, applied_before(&timeline, elapsed)))
     }
 
     /// Returns the start, given a revision that existed at this moment.

@@ -82,6 +82,8 @@ struct Script {
     /// The revision in responses to probes.
     revision: Mutex<u64>,
     sessions: Arc<Sessions>,
+    /// Replaces the usual status, which has no leader.
+    status: Mutex<Option<v1::StatusResponse>>,
 }
 
 /// Sessions are not scripted: they are opened, kept alive until a test ends them, and closed.
@@ -122,6 +124,16 @@ impl Coordinator {
 
     pub(crate) fn endpoint(&self) -> Endpoint {
         self.endpoint.clone()
+    }
+
+    /// From now on, reports a leader, the cluster's feature level, and the highest one that it supports.
+    pub(crate) fn set_levels(&self, level: u32, level_known: u32) {
+        *self.script.status.lock() = Some(v1::StatusResponse {
+            leader_id: 1,
+            level: Some(level),
+            level_known: Some(level_known),
+            ..v1::StatusResponse::default()
+        });
     }
 
     /// Its services, to serve on a socket.
@@ -272,7 +284,14 @@ impl Script {
 impl store::StoreService for Script {
     type PipelineStream = stream::BoxStream<'static, Result<v1::PipelineResponse, Status>>;
 
-    /// As a coordinator of the first release.
+    async fn timeline(
+        &self,
+        _: Request<v1::TimelineRequest>,
+    ) -> Result<Response<v1::TimelineResponse>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
+    /// Refused, so that each call is a unary RPC and takes one step.
     async fn pipeline(
         &self,
         _: Request<tonic::Streaming<v1::PipelineRequest>>,

@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::Result;
 use quorate_client::{
     WatchEvent,
-    internal::{Mirror, Records, ViewWatch},
+    internal::{Mirror, Records, watch_from_snapshot},
 };
 use quorate_core::{Filter, Key, Record};
 use serde::Serialize;
@@ -125,7 +125,7 @@ async fn show<L: RecordList>(context: &Context, list: L) -> Result<()>
 where
     L::Row: Clone + Serialize,
 {
-    let mut watch = ViewWatch::new(&context.client()?, list.filter());
+    let mut watch = watch_from_snapshot(&context.client()?, list.filter());
     let mut followed = ShownList::new(list);
     let mut output: Option<Shown> = None;
     loop {

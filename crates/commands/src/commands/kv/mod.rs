@@ -31,9 +31,6 @@ use crate::{
     progress,
 };
 
-/// The name of the feature, for the error from a cluster that lacks it.
-pub(super) const TTLS: &str = "keys with a TTL";
-
 /// Runs a `kv` subcommand.
 pub(super) async fn run(context: &Context, command: KvCommand) -> Result<()> {
     match command {
@@ -80,7 +77,7 @@ async fn put(context: &Context, args: KvPut) -> Result<()> {
         call = call.returning_previous();
     }
     let written = match args.ttl {
-        Some(ttl) => call.ttl(ttl).await.map_err(|error| context.explain_new(&error, TTLS, 9))?,
+        Some(ttl) => call.ttl(ttl).await.map_err(|error| context.explain(&error))?,
         None => call.await.map_err(|error| context.explain(&error))?,
     };
     let revision = written.revision().get();
@@ -131,7 +128,7 @@ struct ExpiryRow {
 
 async fn expiry(context: &Context, key: String) -> Result<()> {
     let found = context.client()?.expires_at(key.as_str()).await;
-    let Some(at) = found.map_err(|error| context.explain_new(&error, TTLS, 9))?.value else {
+    let Some(at) = found.map_err(|error| context.explain(&error))?.value else {
         let failure = Failure::not_found(format!("there is no key {key:?} with a TTL"));
         let hint = "it may be permanent, or bound to a session or lease: try `quorate kv get KEY`";
         return Err(failure.hint(hint).into());

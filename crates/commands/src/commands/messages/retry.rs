@@ -37,7 +37,6 @@ pub(super) async fn retry(
     to: Option<Name>,
 ) -> Result<()> {
     let (client, explain) = (context.client()?, |error| context.explain(&error));
-    let survives = DeadLetter::survives_retry(&client, network).await.map_err(explain)?;
     let (excerpts, mut letters): (Vec<_>, Vec<_>) =
         letters.into_iter().partition(|it| it.is_excerpt);
     // Processes blocked by a full dead-letter queue go first: retries from upstream could not pass
@@ -71,7 +70,7 @@ pub(super) async fn retry(
         let mut results = Vec::new();
         for letter in run {
             let (sending, client) = (letter.resend(caller).await, &client);
-            results.push(settle(context, client, letter, sending, survives));
+            results.push(settle(context, client, letter, sending));
         }
         row.failed_again += try_join_all(results).await?.iter().sum::<u64>();
         row.messages += run.len() as u64;
@@ -98,15 +97,13 @@ async fn settle(
     client: &Client,
     letter: &DeadLetter,
     sending: Sending,
-    survives: bool,
 ) -> Result<u64> {
     let has_failed = match sending.finished().await {
         // The message may never have reached its process, so keep the dead letter.
         Err(RequestError::Denied(why)) => return Err(Failure::rejected(&*why).into()),
         result => result.is_err(),
     };
-    if survives || !has_failed {
-        letter.delete(client).await.map_err(|error| context.explain(&error))?;
-    }
+    // A message that has failed again is stored again, here or downstream.
+    letter.delete(client).await.map_err(|error| context.explain(&error))?;
     Ok(u64::from(has_failed))
 }

@@ -39,7 +39,6 @@ pub(super) async fn check(client: &Client, args: &Args) -> Result<Option<(u32, u
                 }
                 if client
                     .get_definition(network)
-                    .or_in_steps()
                     .await
                     .is_ok_and(|it| it.value.options.wait_for_grant)
                 {

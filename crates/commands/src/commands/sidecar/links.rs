@@ -7,7 +7,6 @@ use quorate_client::{
     internal::{LinkKeeper, when_some},
 };
 use quorate_core::{ConnectionObservation, Epoch, LinkId, Name, SessionId, internal::link::broken};
-use quorate_platform::log;
 
 use super::protocol::{Event, LinkLine, parse_epoch};
 
@@ -36,9 +35,6 @@ impl Links {
     pub(super) async fn changed(&mut self) {
         when_some(self.keeper.as_mut().map(|(_, keeper)| keeper.changed())).await;
         self.has_news = true;
-        if self.keeper.as_ref().is_some_and(|(_, it)| it.is_unsupported()) {
-            log::warn!("the program gets no `dial` until the cluster is at feature level 10");
-        }
     }
 
     /// Returns what the program does not know yet about the links of the worker's current session.

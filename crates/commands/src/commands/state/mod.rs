@@ -21,7 +21,6 @@ pub(super) use self::{
 };
 use super::{Context, network::DeletedRow};
 use crate::{
-    compat,
     failure::Failure,
     output::{self, text},
 };
@@ -51,7 +50,6 @@ pub(super) async fn delete_with_state(context: &Context, network: &Name) -> Resu
             if let Some(deleted) = lock.begin(false, deletion).await? {
                 (row.partitions, row.connections) = (deleted.partitions, deleted.connections);
             }
-            compat::delete_leftover_options(client, network, stop).await?;
             lock.await_stop(stop).await?;
             let stored = Stored::of_network(client, network).await?;
             stored.delete(&lock.bulk).await?;
@@ -90,7 +88,7 @@ pub(super) fn note_wait(what: &str) {
 /// Reads a network's definition. Returns `None` if there is no such network, though its keys may
 /// remain.
 async fn definition(client: &Client, network: &Name) -> Result<Option<NetworkDefinition>, Error> {
-    match client.get_definition(network).or_in_steps().await {
+    match client.get_definition(network).await {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         found => found.map(|it| Some(it.value)),
     }

@@ -1,7 +1,7 @@
 //! `network pause` and `network resume`. Workers drain a network while its pause key exists.
 
 use anyhow::Result;
-use quorate_client::internal::{STALLED_AFTER, Waited, await_pause, deployment_status};
+use quorate_client::internal::{STALLED_AFTER, Waited, await_pause};
 use quorate_core::{Name, internal::deployment::pause_key};
 use serde::Serialize;
 
@@ -24,9 +24,7 @@ pub(in crate::commands) async fn pause(context: &Context, name: &Name) -> Result
     let (client, key, explain) =
         (context.client()?, pause_key(name), |error| context.explain(&error));
     client.get_network(name).await.map_err(explain)?;
-    if deployment_status(&client, name).await.map_err(explain)?.is_none() {
-        return Err(Failure::rejected("pausing needs coordinators of version 0.3 or later").into());
-    }
+
     let written =
         client.transaction().when_absent(&key).put(&key, "").commit().await.map_err(explain)?;
     match await_pause(&client, name, note_wait).await.map_err(explain)? {
@@ -35,12 +33,8 @@ pub(in crate::commands) async fn pause(context: &Context, name: &Name) -> Result
             let message = format!(
                 "network {name} is paused but not drained: no progress for {seconds} s while waiting for {what}"
             );
-            let mut failure = Failure::new(Exit::Unknown, message);
-            // The text has no count for a worker older than 0.3, but neither for a current worker
-            // with a single message in flight.
-            if what.ends_with("finish the messages in flight") {
-                failure = failure.hint("if that worker is older than 0.3, it ignores the pause");
-            }
+            let failure = Failure::new(Exit::Unknown, message);
+
             Err(failure.hint(format!("`quorate network resume {name}` ends it")).into())
         }
         Waited::Failed(why) => {

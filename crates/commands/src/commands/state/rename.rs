@@ -122,8 +122,7 @@ async fn suspended(
     let plan = plan(job, args, lock.journal.as_ref()).await?;
     let apply = async {
         let Some(definition) = plan.definition.clone() else { return Ok(()) };
-        let applied = client.apply_definition(network, definition).or_in_steps().await;
-        applied.map(drop).map_err(|it| it.error)
+        client.apply_definition(network, definition).await.map(drop)
     };
     lock.begin(plan.replaced.keys() == 0, apply).await?;
     if plan.replaced.keys() > 0 {
@@ -146,7 +145,6 @@ async fn plan(job: &Job<'_>, args: &NetworkRename, journal: Option<&Journal>) ->
         journal.is_some_and(|it| it.is_moving && it.command == command(network, new, old));
     let resumes = is_undo || job.resumes(journal)?;
     let definition = definition(client, network).await?;
-    job.check_workers(definition.as_ref()).await?;
     let mut moved = Stored::of_processes(client, network, slice::from_ref(old)).await?;
     let replaced = match journal {
         Some(Journal { is_moving: true, .. }) => Stored::default(),

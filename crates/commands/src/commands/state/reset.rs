@@ -86,7 +86,6 @@ async fn run(context: &Context, command: String, request: Request) -> Result<()>
         if !job.resumes(job.journal().await?.as_ref())? {
             request.check(&job.client, definition.as_ref()).await?;
         }
-        job.check_workers(definition.as_ref()).await?;
         if request.dry_run {
             return Ok((request.plan(&job.client, definition.as_ref()).await?, None));
         }

@@ -4,9 +4,7 @@ use std::{cell::Cell, collections::BTreeSet, time::Duration};
 
 use anyhow::{Context as _, Result};
 use quorate_client::{
-    Client, Error, SessionOptions, TransactionBuilder, WriteOutcome,
-    dataflow::definition::NetworkDefinition,
-    entries,
+    Client, Error, SessionOptions, TransactionBuilder, WriteOutcome, entries,
     internal::{STALLED_AFTER, deployment_status},
 };
 use quorate_core::{
@@ -14,7 +12,7 @@ use quorate_core::{
     internal::deployment::{DRAIN, STOP, confirmations_prefix, journal_key, lock_key},
     registry::component::names_components,
 };
-use quorate_worker::internal::{Journal, outdated_workers};
+use quorate_worker::internal::Journal;
 use tokio::time::{Instant, sleep};
 
 use crate::{
@@ -108,21 +106,6 @@ impl<'a> Job<'a> {
         Err(Failure::rejected(format!("network {network} is suspended by an unfinished command"))
             .hint(format!("complete it first: {}", output::text::cell(command.as_bytes())))
             .hint(format!("`quorate kv delete {key}` resumes the network on half-changed state")))
-    }
-
-    /// Fails if a worker could run the network while it is suspended.
-    pub(super) async fn check_workers(&self, definition: Option<&NetworkDefinition>) -> Result<()> {
-        let Some(definition) = definition else { return Ok(()) };
-        let outdated = outdated_workers(&self.client, &definition.spec).await?;
-        let Some(worker) = outdated.first() else { return Ok(()) };
-        let network = self.network;
-        Err(Failure::rejected(format!("worker {worker} is of version 0.1 and cannot suspend network {network}"))
-            .hint(format!("upgrade it, or stop it and run `quorate worker leave {worker}`"))
-            .hint(format!(
-                "or run `quorate network delete {network}`, which keeps the state, then this command, and apply the \
-                 network again"
-            ))
-            .into())
     }
 
     /// Runs `work` with the network's lock. Workers drain from now on, and resume when it ends without a journal.

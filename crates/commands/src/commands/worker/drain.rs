@@ -61,7 +61,7 @@ pub(super) async fn drain(context: &Context, args: &WorkerDrain) -> Result<()> {
 
     let done = if args.keep_serving {
         let done = drain_serving(&client, name).await;
-        done.map_err(|error| context.explain_new(&error, "--keep-serving", 12))?
+        done.map_err(|error| context.explain(&error))?
     } else {
         client.drain_worker(name).await.map_err(|error| context.explain(&error))?
     };

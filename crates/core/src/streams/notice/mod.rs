@@ -6,7 +6,7 @@
 //! ```
 //!
 //! Defines the kinds of notices, their stable names, and how they derive from changes.
-//! [`crate::kind`] says which record kinds have notices; changes to the others appear only on
+//! [`crate::store::kind`] says which record kinds have notices; changes to the others appear only on
 //! change streams.
 //!
 //! Invariant: notices depend only on the changes of one revision, so every reader derives the same
@@ -221,11 +221,8 @@ impl<'a> From<&'a Change> for ChangedRecord<'a> {
 
 /// Returns the record kinds that have notices. [`of_changes`] needs the changes of all of them,
 /// because a partition's notice depends on what happened to its worker.
-///
-/// [`Kind::PartitionStatus`] and [`Kind::Action`] have notices too. They are not listed, because older
-/// clusters reject a filter that names them.
 pub fn kinds() -> impl Iterator<Item = Kind> {
-    Kind::ALL.into_iter().filter(|kind| kind.notice().is_some())
+    Kind::ALL.into_iter().filter(|kind| kind.notice().is_some() || *kind == Kind::Action)
 }
 
 /// Returns the notices of an event.

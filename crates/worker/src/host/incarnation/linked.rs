@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use super::Incarnation;
-use crate::directory::Feed;
 
 impl Incarnation {
     /// Maintains links to the workers that own the receivers of local processes, and to those that the cluster names.
@@ -21,16 +20,12 @@ impl Incarnation {
         }
         wanted.append(&mut self.reports.peers());
         self.peers.set(wanted);
-        let needs_statuses = self.reports.needs_statuses();
-        self.watches.retain(|feed, _| needs_statuses || !matches!(feed, Feed::Statuses(_)));
-        let networks = self.placements.keys().filter(|_| needs_statuses).cloned();
-        networks.collect::<Vec<_>>().into_iter().for_each(|it| self.watch(Feed::Statuses(it)));
     }
 
     pub(super) fn on_link_news(&mut self, has_new_links: bool) {
         if has_new_links {
             self.connect_peers();
         }
-        self.reports.send(&self.directory, &self.peers);
+        self.reports.send(&self.peers);
     }
 }

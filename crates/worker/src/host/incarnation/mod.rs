@@ -8,7 +8,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     future::Future,
     pin::Pin,
-    sync::{Arc, atomic::Ordering},
+    sync::Arc,
     time::Duration,
 };
 
@@ -133,7 +133,7 @@ impl Incarnation {
         let mut incarnation = Self {
             loads: Loads::new(client.clone(), own.clone(), flow.clone(), limits.load_interval),
             suspensions,
-            reports: Reports::new(client.clone(), own.clone(), inbound),
+            reports: Reports::new(&client, own.clone(), inbound),
             own,
             client: client.clone(),
             limits,
@@ -145,7 +145,6 @@ impl Incarnation {
                 problems,
                 limits,
                 watchdog,
-                workers_are_current: Arc::default(),
                 session_ttl: options.session.ttl,
                 groups,
             },
@@ -215,7 +214,7 @@ impl Incarnation {
                 (network, has_ended) = self.suspensions.changed() => self.on_suspension_change(&network, has_ended, emit).await,
                 news = self.grants.changed() => self.on_grant_news(news, emit).await,
                 Some(drained) = self.drained.1.recv() => self.release(drained, holder, emit).await,
-                () = self.peers.changed() => self.reports.send(&self.directory, &self.peers),
+                () = self.peers.changed() => self.reports.send(&self.peers),
                 has_new_links = self.reports.changed() => self.on_link_news(has_new_links),
                 _ = loads.tick() => self.loads.report(&mut self.running),
                 _ = checks.tick() => {
@@ -258,14 +257,9 @@ impl Incarnation {
         }
         match feed {
             Feed::Network(network) | Feed::Definition(network) => self.sync(network, emit).await,
-            Feed::Statuses(_) => {}
-            Feed::Workers => {
-                let are_current = self.directory.workers_are_current();
-                self.surroundings.workers_are_current.store(are_current, Ordering::Relaxed);
-                self.connect_peers();
-            }
+            Feed::Workers => self.connect_peers(),
         }
-        self.reports.send(&self.directory, &self.peers);
+        self.reports.send(&self.peers);
     }
 
     /// Reconciles the running processes of a network with those that should run here.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 
 use bytes::Bytes;
 
-use super::{Area, Save};
+use super::Save;
 use crate::{
     flow::{Outgoing, Work},
     message::Cause,
@@ -109,7 +109,7 @@ impl Backlog {
     }
 
     /// Takes the oldest results, at most `max` and as many as fit into one transaction.
-    pub(super) fn take(&mut self, max: usize, area: Area) -> Vec<Done> {
+    pub(super) fn take(&mut self, max: usize) -> Vec<Done> {
         let (mut keys, mut records) = (HashSet::new(), HashSet::new());
         let (mut count, mut bytes, mut timers) = (0, 0, HashSet::new());
         for one in self.waiting.iter().take(max) {
@@ -117,8 +117,7 @@ impl Backlog {
             if let Some(save) = &one.save {
                 keys.extend(save.value.as_ref().map(|_| &message.key));
                 timers.extend(save.timers.slots());
-                records
-                    .insert((message.origin.source, (area == Area::Marks).then_some(message.id)));
+                records.insert(message.origin.source);
                 bytes += one.size();
             }
             // A commit deletes as many records as it adds.

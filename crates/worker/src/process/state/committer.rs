@@ -7,10 +7,7 @@
 //! those of other keys and may use the quota's reserve, so timers and expiry free space for the
 //! waiting results.
 
-use std::{
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use quorate_client::{Error, Reason};
 use tokio::{
@@ -20,7 +17,7 @@ use tokio::{
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
-    Area, SavedState,
+    SavedState,
     backlog::{Backlog, Done},
 };
 use crate::{
@@ -192,15 +189,14 @@ impl Task {
     /// Commits the oldest results. If `freeing` is above 0, commits at most that many, using the
     /// quota's reserve.
     async fn commit(&mut self, freeing: usize) {
-        let is_current = self.options.workers_are_current.load(Ordering::Relaxed);
-        let (area, mut taken) = (if is_current { Area::Commits } else { Area::Marks }, Vec::new());
+        let mut taken = Vec::new();
         self.shared.send_if_modified(|it| {
-            taken = it.backlog.take(if freeing > 0 { freeing } else { self.count_max }, area);
+            taken = it.backlog.take(if freeing > 0 { freeing } else { self.count_max });
             false
         });
         if taken.iter().any(|it| it.save.is_some())
             && let Err(error) =
-                self.state.commit(&self.options.store.with_reserve(freeing > 0), &taken, area).await
+                self.state.commit(&self.options.store.with_reserve(freeing > 0), &taken).await
         {
             return self.refused(taken, freeing > 0, &error).await;
         }

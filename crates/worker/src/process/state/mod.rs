@@ -101,7 +101,7 @@ struct Stored {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Area {
     Commits,
-    /// For workers of release 0.1, which would ignore packed records and count their messages again.
+    /// What release 0.1 has stored. Marks are read and deleted, but never written.
     Marks,
 }
 
@@ -278,7 +278,7 @@ impl SavedState {
     /// # Errors
     /// Fails if the transaction exceeds a limit or a quota of the cluster. The saves stay in
     /// memory.
-    async fn commit(&self, store: &ProcessStore, done: &[Done], area: Area) -> Result<(), Error> {
+    async fn commit(&self, store: &ProcessStore, done: &[Done]) -> Result<(), Error> {
         let saves = || done.iter().filter_map(|it| Some((&it.work.message, it.save.as_ref()?)));
         let values: HashMap<_, _> =
             saves().filter_map(|(it, save)| Some((&it.key, save.value.as_ref()?))).collect();
@@ -291,18 +291,19 @@ impl SavedState {
             .map(|(key, value)| ([prefix.as_bytes(), key].concat().into(), value.clone()))
             .collect();
         changes.extend(Effects::changes(saves().map(|(_, save)| &save.timers), store));
-        let records = area.records(writer(store), saves());
-        changes.extend(records.iter().map(|(name, record)| {
-            let value = if area == Area::Marks { record.mark(now_ms()) } else { record.packed() };
-            (area.key(store, *name).into(), Some(value))
-        }));
+        let records = packed_records(writer(store), saves());
+        changes.extend(
+            records.iter().map(|(name, record)| {
+                (Area::Commits.key(store, *name).into(), Some(record.packed()))
+            }),
+        );
         let has_callers = records.iter().any(|(_, it)| !it.submissions.is_empty());
         if has_callers && !self.0.lock().has_paths_key {
             changes.push((paths_key(&store.name.network).into(), Some(Bytes::new())));
         }
         let forgotten = {
             let mut saved = self.0.lock();
-            records.iter().for_each(|(name, record)| saved.track(*name, area, record));
+            records.iter().for_each(|(name, record)| saved.track(*name, Area::Commits, record));
             saved.records.take_forgotten(records.len() + DELETES_EXTRA)
         };
         changes.extend(forgotten.iter().map(|(name, it)| (it.area.key(store, *name).into(), None)));
@@ -467,32 +468,27 @@ impl Area {
     fn key(self, store: &ProcessStore, name: impl std::fmt::Display) -> String {
         format!("{}/{name}", store.key(self.name()))
     }
+}
 
-    /// Builds the records of one commit, with their names. A packed record's name is `writer`
-    /// followed by random bits.
-    fn records<'a>(
-        self,
-        writer: u32,
-        saves: impl Iterator<Item = (&'a Message, &'a Save)>,
-    ) -> Vec<(MessageId, Record)> {
-        let mut records = BTreeMap::new();
-        // A mark can only hold outputs.
-        for (message, save) in
-            saves.filter(|it| self == Self::Commits || matches!(it.1.counted, Counted::With(_)))
-        {
-            let (source, id) = (message.origin.source, (self == Self::Marks).then_some(message.id));
-            let record = records.entry((source, id)).or_insert_with(|| Record::new(source));
-            match &save.counted {
-                Counted::With(outcome) => record.add(message, outcome.clone()),
-                Counted::Saw(value) => record.add_seen(message, value.clone()),
-                Counted::OutputsUnknown | Counted::Hidden | Counted::OnFormerPath => {
-                    unreachable!("these are never saved")
-                }
+/// Builds the records of one commit, one for each origin, with their names. A name is `writer` followed by random bits.
+fn packed_records<'a>(
+    writer: u32,
+    saves: impl Iterator<Item = (&'a Message, &'a Save)>,
+) -> Vec<(MessageId, Record)> {
+    let mut records = BTreeMap::new();
+    for (message, save) in saves {
+        let source = message.origin.source;
+        let record = records.entry(source).or_insert_with(|| Record::new(source));
+        match &save.counted {
+            Counted::With(outcome) => record.add(message, outcome.clone()),
+            Counted::Saw(value) => record.add_seen(message, value.clone()),
+            Counted::OutputsUnknown | Counted::Hidden | Counted::OnFormerPath => {
+                unreachable!("these are never saved")
             }
         }
-        let random = || MessageId(u128::from(writer) << 96 | rand::random::<u128>() >> 32);
-        records.into_iter().map(|((_, id), record)| (id.unwrap_or_else(random), record)).collect()
     }
+    let random = || MessageId(u128::from(writer) << 96 | rand::random::<u128>() >> 32);
+    records.into_values().map(|record| (random(), record)).collect()
 }
 
 /// Returns a hash that distinguishes the shards of a process.
@@ -526,7 +522,7 @@ mod tests {
         let outcome = Arc::new(Outcome { sent: Vec::new(), answer: Some("a".into()) });
         let save = |it| save(&state, it, Some("1".into()), (*outcome).clone()).unwrap();
         let saves = messages.each_ref().map(save);
-        let [(name, record)] = &Area::Commits.records(7, messages.iter().zip(&saves))[..] else {
+        let [(name, record)] = &packed_records(7, messages.iter().zip(&saves))[..] else {
             panic!("one record for one source");
         };
         state.0.lock().track(*name, Area::Commits, record);

@@ -1,7 +1,7 @@
 //! Deduplication records: which messages are counted in the state, and what they sent. Pure.
 //!
-//! A commit stores one *packed* record for each origin of its messages, `commits/PROCESS/NAME`. Workers of release 0.1 know
-//! only *marks*, one for each message, `marks/PROCESS/ID`.
+//! A commit stores one *packed* record for each origin of its messages, `commits/PROCESS/NAME`. Release 0.1 stored
+//! *marks* instead, one for each message, `marks/PROCESS/ID`. They are still read.
 //!
 //! A record lists its messages individually. A high-water mark would not suffice: diamonds and
 //! cycles reorder the messages of one origin.
@@ -51,13 +51,12 @@ pub(super) struct Record {
     pub(super) origin: Origin,
     pub(super) members: Vec<(Fingerprint, Arc<Outcome>)>,
     /// Members whose outputs are not stored, with the value that each saw. They are encoded after
-    /// [`Packed`], where release 0.2 ignores them.
+    /// [`Packed`].
     pub(super) seen: Vec<(Fingerprint, Option<Bytes>)>,
     /// For a caller, the numbers of the submissions that the members descend from. Unlike ids, they
     /// survive a change of the network. Encoded after `seen`.
     pub(super) submissions: BTreeSet<u64>,
-    /// For a caller, the submission and the key of each of `members`. Encoded after `submissions`,
-    /// where release 0.5 ignores them.
+    /// For a caller, the submission and the key of each of `members`. Encoded after `submissions`.
     pub(super) descents: Vec<(u64, KeyHash)>,
 }
 
@@ -71,13 +70,12 @@ struct Packed {
     outcomes: Vec<(usize, StoredOutcome)>,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Deserialize)]
 struct Mark {
     source: u64,
     number: u64,
-    /// When the mark was saved, in milliseconds since the Unix epoch. Workers of release 0.1 expire
-    /// marks by it.
-    at_ms: u64,
+    /// When the mark was saved, in milliseconds since the Unix epoch. Only its place in the encoding matters.
+    _at_ms: u64,
     outcome: StoredOutcome,
 }
 
@@ -161,12 +159,6 @@ impl Record {
         Some(Self { origin, members, seen, submissions, descents })
     }
 
-    /// Encodes a record with one member as a mark.
-    pub(super) fn mark(&self, at_ms: u64) -> Bytes {
-        let Origin { source, number, .. } = self.origin;
-        encode(&Mark { source, number, at_ms, outcome: (&*self.members[0].1).into() })
-    }
-
     /// Decodes a mark. Returns `None` if it is corrupt.
     pub(super) fn from_mark(id: MessageId, bytes: &[u8]) -> Option<Self> {
         let Mark { source, number, outcome, .. } = decode(bytes)?;
@@ -186,11 +178,11 @@ mod tests {
     }
 
     #[test]
-    fn a_mark_has_the_released_format() {
+    fn a_stored_mark_is_read_as_a_record_with_one_member() {
         let mut record = Record::new(1);
         record.add(&message(7, 2, 0), outcome());
-        assert_eq!(record.mark(3), b"\x01\x02\x03\x01\x03out\x02k2\x01d\x01\x01a"[..]);
-        assert_eq!(Record::from_mark(MessageId(7), &record.mark(3)), Some(record));
+        let mark = b"\x01\x02\x03\x01\x03out\x02k2\x01d\x01\x01a";
+        assert_eq!(Record::from_mark(MessageId(7), mark), Some(record));
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 
 use anyhow::{Result, ensure};
-use quorate_client::FlowOptions;
+use quorate_client::dataflow::definition::{NetworkDefinition, NetworkOptions};
 use quorate_core::{
     ConnectionPolicy, Name, NetworkSpec, PartitionPolicy, Pool, PoolPolicy, Process, Resources,
     Tenant,
@@ -74,10 +74,10 @@ async fn a_partition_starts_only_after_its_pool_grants_its_needs() -> Result<()>
         process: Name::new("train").expect("a valid name"),
         component: "idle".to_owned(),
     };
-    let waits = FlowOptions { wait_for_grant: true, ..FlowOptions::default() };
+    let mut waits = NetworkOptions::default();
+    waits.wait_for_grant = true;
     for name in [&first, &second] {
-        client.put_flow_options(name, &waits).await?;
-        client.apply_network(name, network()?).await?;
+        client.apply_definition(name, NetworkDefinition::new(network()?, waits.clone())).await?;
         let partition = quorate_core::PartitionId { network: name.clone(), index: 0 };
         if *name == first {
             happens("the first is granted", started(name)).await?;

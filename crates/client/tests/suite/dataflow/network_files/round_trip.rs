@@ -4,7 +4,7 @@ use std::path::Path;
 
 use proptest::prelude::*;
 use quorate_client::dataflow::network_file::{
-    Format, definition_to_toml, parse_definition, parse_with_options, to_toml, to_toml_with_options,
+    Format, definition_to_toml, parse_definition, to_toml,
 };
 use quorate_core::{
     ConnectionPolicy, Name, NetworkSpec, Parallelism, PartitionPolicy, Process, ProcessEdge,
@@ -193,8 +193,8 @@ fn what_workers_must_know_reads_back() {
         port = "high"
         share = "key"
     "#;
-    let read = |text: &str| parse_with_options(text, Format::Toml, Path::new("net.toml")).unwrap();
-    let (spec, options) = read(text);
-    assert_eq!(options.processes.len(), 2);
-    assert_eq!(read(&to_toml_with_options(&spec, &options)), (spec, options));
+    let read = |text: &str| parse_definition(text, Format::Toml, Path::new("net.toml")).unwrap();
+    let definition = read(text);
+    assert_eq!(definition.options.processes.len(), 2);
+    assert_eq!(read(&definition_to_toml(&definition)), definition);
 }

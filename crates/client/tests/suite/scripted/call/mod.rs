@@ -2,6 +2,7 @@
 
 mod failover;
 mod freshness;
+mod levels;
 mod redials;
 mod retries;
 mod sockets;

@@ -1,6 +1,7 @@
 //! What a scripted coordinator says of coordinators.
 
 use futures::stream;
+use quorate_core::Level;
 use quorate_proto::v1::{self, cluster_service_server as cluster};
 use tonic::{Request, Response, Status, async_trait};
 
@@ -8,6 +9,13 @@ use super::{Asked, Script};
 
 #[async_trait]
 impl cluster::ClusterService for Script {
+    async fn replication(
+        &self,
+        _: Request<v1::ReplicationRequest>,
+    ) -> Result<Response<v1::ReplicationResponse>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
     type VitalsStream = stream::BoxStream<'static, Result<v1::VitalsResponse, Status>>;
 
     async fn vitals(
@@ -24,7 +32,11 @@ impl cluster::ClusterService for Script {
     ) -> Result<Response<v1::StatusResponse>, Status> {
         let header = Some(super::header(1));
         let role = v1::MemberRole::Follower.into();
-        let response = v1::StatusResponse { header, role, ..v1::StatusResponse::default() };
+        let status = self.status.lock().clone().unwrap_or_else(|| v1::StatusResponse {
+            level_known: Some(Level::NEWEST.get().into()),
+            ..v1::StatusResponse::default()
+        });
+        let response = v1::StatusResponse { header, role, ..status };
         Ok(Response::new(response))
     }
 

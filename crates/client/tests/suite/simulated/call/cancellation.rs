@@ -66,11 +66,11 @@ async fn a_watch_gives_up_on_a_silent_cluster_and_then_retries() {
 async fn a_leader_watch_reports_each_leader() {
     let cluster = SimCluster::serving(3).await;
     let session = cluster.client().open_session(SessionOptions::default()).await.unwrap();
-    let mut leaders = cluster.client().watch_leader("election");
+    let mut leaders = cluster.client().watch_leader_at("election");
     let mut next = async || cancelling("a leader", async || leaders.next().await).await.unwrap();
     assert_eq!(next().await, None);
 
-    let leadership = session.campaign("election", "a").await.unwrap();
+    let leadership = session.campaign_at("election", "a").await.unwrap();
     assert_eq!(next().await.unwrap().value, "a");
     leadership.resign().await.unwrap();
     assert_eq!(next().await, None);
@@ -81,12 +81,12 @@ async fn a_leader_watch_repeats_a_read_that_failed() {
     let cluster = SimCluster::serving(3).await;
     let session = cluster.client().open_session(SessionOptions::default()).await.unwrap();
     let observer = cluster.program();
-    let mut leaders = observer.client().watch_leader("election");
+    let mut leaders = observer.client().watch_leader_at("election");
     assert_eq!(leaders.next().await.unwrap(), None);
     tokio::time::timeout(Duration::from_millis(100), leaders.next()).await.unwrap_err();
 
     // The change arrives before the outage, and the read of the new leader does not.
-    let _leadership = session.campaign("election", "a").await.unwrap();
+    let _leadership = session.campaign_at("election", "a").await.unwrap();
     tokio::time::sleep(Duration::from_millis(500)).await;
     observer.isolate();
     soon("an error", leaders.next()).await.unwrap_err();
@@ -134,7 +134,6 @@ async fn a_holder_directs_its_host() {
         keeps_standbys: false,
         handoff_timeout: Duration::from_secs(10),
         stop_warm_up: None,
-        drains_older_cluster: false,
         lock: None,
         loads: Loads::default(),
     };

@@ -71,7 +71,7 @@ async fn calls_watches_and_sessions_outlast_a_proxy_without_a_route() {
     }
 }
 
-/// Callers take the code `UNIMPLEMENTED` for an earlier release, and some then check less.
+/// The code `UNIMPLEMENTED` tells the user to upgrade, and is not retried.
 #[tokio::test(crate = "simulated")]
 async fn a_call_is_unimplemented_only_if_a_coordinator_serves_other_calls() {
     let cluster = SimCluster::serving(3).await;
@@ -97,7 +97,7 @@ async fn a_call_is_unimplemented_only_if_a_coordinator_serves_other_calls() {
 }
 
 #[tokio::test(crate = "simulated")]
-async fn writes_reach_a_coordinator_that_has_no_pipeline() {
+async fn writes_pass_a_proxy_that_has_no_route_for_the_pipeline() {
     let cluster = SimCluster::serving(3).await;
     let (client, refusal) = behind_proxy(&cluster);
     *refusal.lock() = Box::new(|path| path.ends_with("/Pipeline").then(unimplemented));
