@@ -132,13 +132,13 @@ fn duplicated(attempts: &[Attempt], story: &Story) -> Vec<String> {
     found
 }
 
-/// Keys that were written more than once: only workers do that, under `networks/`.
+/// Keys that were written more than once: only workers and the programs of the upgrade test do that, under their prefixes.
 fn rewritten(replicas: &[(MemberId, Vec<Record>)]) -> Vec<String> {
     let mut found = Vec::new();
     for (id, records) in replicas {
         for record in records.iter().filter(|record| record.version != 1) {
             let key = String::from_utf8_lossy(record.key.as_ref().map_or(&[], |key| &key.key));
-            if !key.starts_with("networks/") {
+            if !key.starts_with("networks/") && !key.starts_with("counters/") {
                 found.push(format!("member {id}: {key} has version {}", record.version));
             }
         }
