@@ -324,12 +324,8 @@ async fn too_late(
     let ended = cluster.wait_exit(id, DEADLINE)?;
     ensure!(!ended.success(), "the old release ended well after the level was raised");
     let log = cluster.log(id);
-    let reasons = [
-        format!("written at level {level}"),
-        format!("{level}, this build reads"),
-        "the data directory has an unknown format".to_owned(),
-    ];
-    let said = log.lines().rfind(|line| reasons.iter().any(|it| line.contains(it)));
+    let reason = format!("written at feature level {level}");
+    let said = log.lines().rfind(|line| line.contains(&reason));
     let said = said.with_context(|| format!("it does not say why: {log}"))?;
     say(format!("back to the old release: {ended}: {}", said.trim()));
     cluster.use_binary(new);
