@@ -1,95 +1,77 @@
-//! Finds every path under which an item can be imported, following re-exports across crates.
-//!
-//! A type alias that only renames a type counts as another path of that type.
+//! Finds the items that the public crates export, following re-exports across crates.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 
-use rustdoc_types::{
-    Crate, GenericArg, GenericArgs, Id, Item, ItemEnum, ItemKind, StructKind, Type, TypeAlias,
-};
+use rustdoc_types::{Attribute, Crate, Id, Item, ItemEnum, ItemKind};
 
 use crate::paths::{self, Aliases};
 
-/// The paths of all public items.
+/// The crates that programs depend on. An item that several of them export is listed under the first.
+pub(crate) const PUBLIC: [&str; 3] = ["quorate", "quorate_node", "quorate_testkit"];
+
+/// The paths of this project's items.
 #[derive(Default)]
 pub(crate) struct Exports {
-    /// The paths that a user can write.
+    /// The primary path of each path that a program can write.
     pub(crate) public: Aliases,
-    /// Those, and the paths of definitions, which rustdoc uses even if they are private.
+    /// The primary path of each path that rustdoc may print. That of an internal item is `internal::NAME`.
     pub(crate) all: Aliases,
 }
 
-#[derive(Default)]
+/// The paths under which items can be imported, by the path of their definition.
+type Found<'a> = BTreeMap<&'a [String], Vec<String>>;
+
 struct Walk<'a> {
     definitions: HashMap<(&'a [String], ItemKind), (&'a Crate, &'a Item)>,
-    /// The public paths, by the path of the definition.
-    found: BTreeMap<&'a [String], BTreeSet<String>>,
-    /// For each alias that renames a type: the path of its definition, and a public one.
-    renames: Vec<(String, String)>,
+    skips_hidden: bool,
+    found: Found<'a>,
 }
 
-pub(crate) fn crate_name(library: &Crate) -> &str {
+fn crate_name(library: &Crate) -> &str {
     &library.paths[&library.root].path[0]
 }
 
-/// The released crate in whose snapshot the items of a crate are listed.
-pub(crate) fn home(name: &str) -> &str {
-    match name {
-        "quorate_control" | "quorate_grpc" | "quorate_node_core" | "quorate_replica" => {
-            "quorate_node"
-        }
-        "quorate_tls_core" => "quorate_tls",
-        released => released,
-    }
-}
-
-/// Whether a crate has no API of its own. Its items count only as its [`home`] exports them.
-pub(crate) fn is_internal(library: &Crate) -> bool {
-    home(crate_name(library)) != crate_name(library)
+pub(crate) fn is_hidden(item: &Item) -> bool {
+    item.attrs.iter().any(|attr| matches!(attr, Attribute::Other(text) if text == "#[doc(hidden)]"))
 }
 
 pub(crate) fn find(libraries: &[Crate]) -> Exports {
-    let mut walk = Walk::default();
     let mut exports = Exports::default();
+    let mut walk = Walk { definitions: HashMap::new(), skips_hidden: true, found: Found::new() };
     for library in libraries {
         for (id, summary) in &library.paths {
-            if !summary.path[0].starts_with("quorate_") {
-                exports.all.insert(summary.path.join("::"), paths::shorten(&summary.path));
-            } else if let Some(item) = library.index.get(id).filter(|item| item.crate_id == 0) {
-                walk.definitions.insert((&summary.path, summary.kind), (library, item));
-                // Stays in place only for a type that appears in signatures but cannot be imported.
-                let name = item.name.as_deref().unwrap_or_default();
-                exports
-                    .all
-                    .insert(summary.path.join("::"), format!("{}::_::{name}", summary.path[0]));
+            let path = &summary.path;
+            if !path[0].starts_with("quorate") {
+                exports.all.insert(path.join("::"), paths::shorten(path));
+                continue;
+            }
+            exports.all.insert(path.join("::"), format!("internal::{}", path[path.len() - 1]));
+            if let Some(item) = library.index.get(id).filter(|item| item.crate_id == 0) {
+                walk.definitions.insert((path, summary.kind), (library, item));
             }
         }
     }
-    for library in libraries.iter().filter(|library| !is_internal(library)) {
-        walk.visit(library, library.root, crate_name(library));
+
+    for name in PUBLIC {
+        for library in libraries.iter().filter(|library| crate_name(library) == name) {
+            walk.visit(library, library.root, name);
+        }
     }
     for (definition, public) in std::mem::take(&mut walk.found) {
-        let name = definition.last().map(String::as_str);
-        let at_home =
-            public.iter().filter(|path| path.split("::").next() == Some(home(&definition[0])));
-        let best = at_home.min_by_key(|path| (path.rsplit("::").next() != name, path.len()));
-        let primary = best.cloned().unwrap_or_else(|| paths::shorten(definition));
+        let primary = public[0].clone();
         exports.all.insert(definition.join("::"), primary.clone());
         exports.public.extend(public.into_iter().map(|path| (path, primary.clone())));
     }
-    for (definition, path) in std::mem::take(&mut walk.renames) {
-        exports.all.insert(definition, exports.public[&path].clone());
-    }
-    // Signatures in an internal crate use that crate's own public paths.
-    for library in libraries.iter().filter(|library| is_internal(library)) {
+
+    // The signatures of a crate name its items by any of their paths in that crate.
+    walk.skips_hidden = false;
+    for library in libraries {
         walk.visit(library, library.root, crate_name(library));
     }
-    for (definition, internal) in walk.found {
-        if let Some(primary) = exports.all.get(&definition.join("::")).cloned() {
-            exports.all.extend(internal.into_iter().map(|path| (path, primary.clone())));
-        }
+    for (definition, paths) in walk.found {
+        let primary = exports.all[&definition.join("::")].clone();
+        exports.all.extend(paths.into_iter().map(|path| (path, primary.clone())));
     }
-    exports.all.extend(exports.public.clone());
     exports
 }
 
@@ -101,58 +83,23 @@ impl<'a> Walk<'a> {
     }
 
     fn visit(&mut self, library: &'a Crate, id: Id, path: &str) {
-        if let Some((home, item)) = self.definition(library, id) {
-            if let ItemEnum::Module(module) = &item.inner {
-                return self.visit_children(home, &module.items, path);
+        let Some((home, Item { inner: ItemEnum::Module(module), .. })) =
+            self.definition(library, id)
+        else {
+            self.found.entry(&library.paths[&id].path).or_default().push(path.to_owned());
+            return;
+        };
+        for child in module.items.iter().filter_map(|id| home.index.get(id)) {
+            if self.skips_hidden && is_hidden(child) {
+                continue;
             }
-            if let ItemEnum::TypeAlias(alias) = &item.inner
-                && let Some(target) = self.renamed_type(home, alias)
-            {
-                if let Some(summary) = home.paths.get(&item.id) {
-                    self.renames.push((summary.path.join("::"), path.to_owned()));
-                }
-                return self.visit(home, target, path);
-            }
-        }
-        self.found.entry(&library.paths[&id].path).or_default().insert(path.to_owned());
-    }
-
-    fn visit_children(&mut self, library: &'a Crate, children: &[Id], path: &str) {
-        for child in children.iter().filter_map(|id| library.index.get(id)) {
             let (id, name) = match &child.inner {
                 ItemEnum::Use(import) => (import.id, (!import.is_glob).then_some(&import.name)),
                 _ => (Some(child.id), child.name.as_ref()),
             };
             if let Some(id) = id {
-                self.visit(
-                    library,
-                    id,
-                    &name.map_or(path.into(), |name| format!("{path}::{name}")),
-                );
+                self.visit(home, id, &name.map_or(path.into(), |name| format!("{path}::{name}")));
             }
         }
-    }
-
-    /// The type that an alias can stand in for. It cannot for the constructor of a tuple or unit struct.
-    fn renamed_type(&self, library: &'a Crate, alias: &TypeAlias) -> Option<Id> {
-        let Type::ResolvedPath(target) = &alias.type_ else { return None };
-        if let Some(GenericArgs::AngleBracketed { args, .. }) = target.args.as_deref() {
-            let passed = args.iter().map(|argument| match argument {
-                GenericArg::Lifetime(name) | GenericArg::Type(Type::Generic(name)) => Some(name),
-                _ => None,
-            });
-            if !passed.eq(alias.generics.params.iter().map(|parameter| Some(&parameter.name))) {
-                return None;
-            }
-        }
-        let has_constructor = match &self.definition(library, target.id)?.1.inner {
-            ItemEnum::Struct(definition) => match &definition.kind {
-                StructKind::Unit => true,
-                StructKind::Tuple(fields) => fields.iter().all(Option::is_some),
-                StructKind::Plain { .. } => false,
-            },
-            _ => false,
-        };
-        (!has_constructor).then_some(target.id)
     }
 }

@@ -18,7 +18,8 @@ fn item_path(word: &str) -> &str {
 
 /// The first item of this project that a line mentions.
 pub(crate) fn first_item(line: &str) -> Option<&str> {
-    line.split(is_delimiter).find(|word| word.starts_with("quorate_")).map(item_path)
+    let is_ours = |word: &&str| word.starts_with("quorate") || word.starts_with("internal::");
+    line.split(is_delimiter).find(is_ours).map(item_path)
 }
 
 /// Replaces every alias in a line with its item's primary path.

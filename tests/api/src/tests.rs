@@ -2,17 +2,15 @@
 
 use std::{fs, process::Command};
 
-use crate::{compare, snapshot};
+use crate::snapshot;
 
 const CORE: &str = "
     #[derive(Clone)] pub struct Open { pub a: u8 }
-    pub struct Closed { hidden: u8 }
-    mod private { pub struct Token; } pub fn token(_: private::Token) {}
-    pub struct Id(pub u8);
-    pub enum Event { Put { key: u8 }, Tick, }
-    pub trait Check { fn run(&self); }
-    pub fn apply(it: Open) -> u8 { 0 }";
-const NODE: &str = "pub use quorate_core as core; pub fn start(_: quorate_core::Closed) {}";
+    impl Open { pub fn shown(&self, _: Unexported) {} #[doc(hidden)] pub fn hidden(&self) {} }
+    pub struct Unexported;
+    pub enum Event { Put(u8), Tick, Tock }";
+const NODE: &str =
+    "pub use quorate_core::{Event, Open}; #[doc(hidden)] pub mod internal { pub struct Tool; }";
 
 fn list(core: &str, node: &str) -> String {
     let dir = tempfile::tempdir().unwrap();
@@ -31,43 +29,22 @@ fn list(core: &str, node: &str) -> String {
 }
 
 #[test]
-fn breaking_changes_are_reported() {
-    let released = [list(CORE, NODE)];
-    for (from, to, expected) in [
-        ("pub a: u8", "pub a: u8, pub b: u8", "literal struct quorate_core::Open"),
-        ("pub a: u8", "pub a: u8, b: u8", "literal struct quorate_core::Open"),
-        ("pub struct Open", "#[non_exhaustive] pub struct Open", "literal struct"),
-        ("key: u8", "key: u8, value: u8", "literal variant quorate_core::Event::Put"),
-        ("Tick,", "Tick { at: u8 },", "quorate_core::Event::Tick"),
-        ("-> u8", "-> u16", "pub fn quorate_core::apply"),
-        ("#[derive(Clone)]", "", "impl Clone for quorate_core::Open"),
-        ("hidden: u8", "hidden: std::rc::Rc<u8>", "impl Send for quorate_core::Closed"),
-        ("fn run(&self);", "fn run(&self); fn more();", "required quorate_core::Check"),
-        ("pub struct Id", "pub type Id = Key; pub struct Key", "pub struct quorate_core::Id"),
-        ("pub enum", "pub struct New { pub a: u8 } pub enum", "new struct needs"),
-        ("pub use quorate_core as core;", "pub mod core {}", "quorate_node::core::Open"),
-    ] {
-        let current = list(&CORE.replace(from, to), &NODE.replace(from, to));
-        let found = compare::violations(&current, &released);
-        assert!(found.iter().any(|line| line.contains(expected)), "{to}: {found:#?}");
-    }
+fn only_exported_items_are_listed_under_their_public_paths() {
+    let api = list(CORE, NODE);
+    let expected = [
+        "impl Send + Sync + Unpin for quorate_node::Event",
+        "pub enum quorate_node::Event { Tick, Tock }",
+        "pub quorate_node::Event::Put(u8)",
+        "impl Clone + Send + Sync + Unpin for quorate_node::Open",
+        "pub fn quorate_node::Open::shown(&self, internal::Unexported)",
+        "pub quorate_node::Open::a: u8",
+        "pub struct quorate_node::Open",
+    ];
+    assert_eq!(Vec::from_iter(api.lines()), expected);
 }
 
 #[test]
-fn moves_aliased_renames_and_additions_are_compatible() {
-    let moved = CORE.replace("Closed", "Sealed").replace("pub fn apply(it", "pub const fn apply(x");
-    let moved = moved.replace("{ hidden: u8 }", "(u8);");
-    let moved = moved.replace("pub enum", "#[non_exhaustive] pub enum");
-    let core = format!(
-        "mod moved {{ {} }} pub use moved::*;
-        mod compat {{ pub type Closed = crate::Sealed; }} pub use compat::Closed;
-        #[non_exhaustive] pub struct New {{ pub a: u8 }}",
-        moved.replace("Tick,", "Tick, Tock").replace("fn run", "fn more() {} fn run")
-    );
-    let node = "mod compat {
-            pub mod core { pub use quorate_core::{Check, Closed, Event, Id, Open, apply, token}; }
-        }
-        pub use compat::core;
-        pub fn start(_: core::Closed) {}";
-    assert_eq!(compare::violations(&list(&core, node), &[list(CORE, NODE)]), [].into());
+fn moving_a_definition_does_not_change_the_list() {
+    let moved = format!("mod moved {{ {CORE} }} pub use moved::*;");
+    assert_eq!(list(&moved, NODE), list(CORE, NODE));
 }
