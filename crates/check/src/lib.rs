@@ -5,7 +5,7 @@
 //! in that harness: the simulation sees every applied revision, while the fault tests see only
 //! what clients received.
 //!
-//! Must not know clocks, history formats or how a cluster is run. Not part of the released API.
+//! Must not know clocks, history formats or how a cluster is run.
 
 pub mod agreement;
 pub mod order;

@@ -31,25 +31,6 @@ struct Parts {
     health_activity: HealthActivity,
 }
 
-/// Gives our crates the store and the clock of a [`Coordinator`]. A method would be public API; this trait is not exported.
-pub trait HasStore {
-    /// Returns the store.
-    fn store(&self) -> &Store;
-
-    /// Returns the cluster clock's time on the leader, and the wall clock's elsewhere.
-    fn now_ms(&self) -> u64;
-}
-
-impl HasStore for Coordinator {
-    fn store(&self) -> &Store {
-        &self.store
-    }
-
-    fn now_ms(&self) -> u64 {
-        self.parts.clock.unix_ms()
-    }
-}
-
 impl Coordinator {
     pub(crate) fn new(store: Store, planner: Planner, clock: Arc<dyn Clock>) -> Self {
         let (activity, health_activity) = Default::default();
@@ -226,5 +207,17 @@ impl Coordinator {
         deadline: Instant,
     ) -> Result<Result<MemberInfo, Rejection>, Unanswered> {
         self.store.change_members(change, origin, deadline).await
+    }
+
+    /// Returns the store.
+    #[doc(hidden)]
+    pub fn store(&self) -> &Store {
+        &self.store
+    }
+
+    /// Returns the cluster clock's time on the leader, and the wall clock's elsewhere.
+    #[doc(hidden)]
+    pub fn now_ms(&self) -> u64 {
+        self.parts.clock.unix_ms()
     }
 }

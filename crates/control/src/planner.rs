@@ -18,7 +18,7 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-use crate::activity::{PanicPlace, Panics, PanicsExt};
+use crate::activity::{PanicPlace, Panics};
 
 /// Maximum attempts at a plan that concurrent changes keep invalidating, before the conflict is
 /// returned.

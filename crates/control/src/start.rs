@@ -1,7 +1,6 @@
 //! Starts the controllers and health checks of a replica that has joined its cluster.
 
-use quorate_http::RequestOptions;
-use quorate_replica::{config::RecoveryActions, replica::Replica, store::Store};
+use quorate_replica::{replica::Replica, store::Store};
 
 use crate::{
     controller,
@@ -16,10 +15,6 @@ pub struct Control {
     pub planner: Planner,
     /// The health checks that run while this member leads.
     pub checks: Checks,
-    /// The options from `[health.webhook_request]`.
-    pub webhook_request: RequestOptions,
-    /// The actions from `[health.actions]`.
-    pub actions: RecoveryActions,
 }
 
 impl Control {
@@ -29,10 +24,10 @@ impl Control {
         let (clock, tasks, stop) = (replica.clock(), replica.tasks(), replica.stop_token());
         let coordinator = Coordinator::new(store, self.planner.clone(), clock.clone());
         controller::start(&coordinator, &clock, tasks, stop);
-        let hook = Hook::of(replica.config(), &self.webhook_request);
+        let hook = Hook::of(replica.config(), &replica.config().health.webhook_request);
         health::start(
             &coordinator,
-            (self.checks.clone(), self.actions.clone(), clock),
+            (self.checks.clone(), replica.config().health.actions.clone(), clock),
             hook,
             tasks,
             stop,

@@ -210,13 +210,12 @@ fn add_standby(state: &mut State, standby: &Owner) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::kind::KINDS;
 
     #[test]
     fn every_kind_is_there() {
         let state = every_kind();
         assert_eq!(state.check(), Ok(()));
-        for kind in KINDS {
+        for kind in crate::Kind::ALL {
             assert!(state.records_of(kind).next().is_some(), "no record of kind {kind}");
         }
     }

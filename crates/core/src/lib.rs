@@ -3,6 +3,8 @@
 //! Owns the records, the commands, [`State`] and the one function that changes it, [`apply()`].
 //! The same commands in the same order give the same state, byte for byte, on every replica.
 //!
+//! The items that the crates `quorate` and `quorate-node` do not export are internal, and can change in any release.
+//!
 //! Invariants: no IO, no async, no clock, no randomness, no hash-ordered iteration. Must not know
 //! about Raft, disks, networks or wire formats.
 //!

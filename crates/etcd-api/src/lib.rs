@@ -1,6 +1,6 @@
 //! etcd's v3 API: its messages, what they mean for the state, its errors and its JSON. No IO.
 //!
-//! Internal to Quorate's crates, and not part of the released API. Must not know how a request is committed, or who sends it.
+//! Internal to Quorate's crates. Must not know how a request is committed, or who sends it.
 
 pub mod json;
 pub mod request;

@@ -8,7 +8,6 @@ use futures::{
     StreamExt as _, TryStreamExt as _,
     stream::{self, BoxStream},
 };
-use quorate_control::coordinator::HasStore;
 use quorate_core::{
     Area, Command, KeyRange, Kind, Need, Origin, Right, SessionId, State,
     internal::etcd::{EtcdCommand, EtcdReply, lease_id, leases, session_of_lease},

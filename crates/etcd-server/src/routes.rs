@@ -19,12 +19,9 @@ use quorate_etcd_api::{
     v3electionpb::election_server::ElectionServer,
     v3lockpb::lock_server::LockServer,
 };
-use quorate_grpc::{
-    metrics::RpcMetricsExt,
-    service::{
-        Context, SharedServices,
-        call::admission::{AUTHENTICATE, MEMBER_LIST_HINT},
-    },
+use quorate_grpc::service::{
+    Context, SharedServices,
+    call::admission::{AUTHENTICATE, MEMBER_LIST_HINT},
 };
 use quorate_proto::{ErrorDetails, Reason, WriteOutcome};
 use quorate_replica::config::EtcdLimits;

@@ -23,7 +23,6 @@ use quorate_etcd_api::{
 use quorate_grpc::{
     rpc::{deadline, framed},
     service::call::caller::Caller,
-    watch::WatchesExt,
 };
 use quorate_platform::{log, task::inherit};
 use quorate_replica::outcome::Freshness;

@@ -13,7 +13,7 @@ use quorate_grpc::{
     identity::Identity,
     rpc::{deadline, framed, response_memory::Share},
     service::call::caller::Caller,
-    watch::{Permit, Ticks, WatchesExt},
+    watch::{Permit, Ticks},
 };
 use quorate_replica::{outcome::Freshness, watch::index::Interest};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};

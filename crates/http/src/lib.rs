@@ -14,7 +14,7 @@ mod secret;
 mod tls;
 mod transport;
 
-/// For the other crates of Quorate. Not part of the released API.
+/// For the other crates of Quorate.
 #[doc(hidden)]
 pub mod internal {
     pub use crate::tls::tls_config;

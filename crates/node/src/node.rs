@@ -44,20 +44,17 @@ use futures::{
     future::{BoxFuture, join, join_all},
 };
 use internal::Sockets;
-use quorate_control::{
-    coordinator::{Coordinator, HasStore},
-    health::{Checks, ChecksExt},
-};
+use quorate_control::{coordinator::Coordinator, health::Checks};
 use quorate_replica::{
     clock::SystemClock,
-    config::{Config, Listeners, ServerConfig, ServerConfigExt},
+    config::{Config, Listeners},
     memory,
     outcome::Freshness,
     rejoin,
     security::Security,
     tasks::Tasks,
     transport::{
-        grpc::{GrpcTransport, GrpcTransportExt, Timing},
+        grpc::{GrpcTransport, Timing},
         seed, server,
     },
 };
@@ -90,10 +87,6 @@ struct Addresses {
     metrics: SocketAddr,
 }
 
-/// What a node starts from. The steps of a start are boxed: a future is compiled in the crate that
-/// polls or boxes it, and that should not be the embedder's.
-type Prepared = (ServerConfig, Security, Environment);
-
 impl Addresses {
     fn log(self, coordinator: &Coordinator) {
         let Self { client, peer, metrics } = self;
@@ -121,7 +114,7 @@ impl Node {
     /// # Errors
     /// [`StartError`].
     pub async fn start(config: Config) -> Result<Self, StartError> {
-        config.validate().map_err(|error| StartError::Config(error.to_string()))?;
+        config.validate().map_err(invalid)?;
         let listeners = Listeners::bind(&config.listen).await?;
         Self::start_on(config, listeners).await
     }
@@ -131,85 +124,12 @@ impl Node {
     /// # Errors
     /// [`StartError`].
     pub async fn start_on(config: Config, listeners: Listeners) -> Result<Self, StartError> {
-        Self::serve_on(config.into(), listeners).await
+        let environment = Environment::prepare(&config).await?;
+        Self::start_in(config, listeners, environment).await
     }
 
-    /// Like [`Node::start`], with the full configuration of `quorate serve`, including TLS and
-    /// seeds.
-    ///
-    /// # Errors
-    /// [`StartError`].
-    pub async fn serve(server: ServerConfig) -> Result<Self, StartError> {
-        server.validate().map_err(|error| StartError::Config(error.to_string()))?;
-        let listeners = Listeners::bind(&server.config.listen).await?;
-        Self::serve_on(server, listeners).await
-    }
-
-    /// Like [`Node::serve`], on sockets that are already bound.
-    ///
-    /// # Errors
-    /// [`StartError`].
-    pub async fn serve_on(server: ServerConfig, listeners: Listeners) -> Result<Self, StartError> {
-        Self::serve_in(server, listeners, |environment| environment).await
-    }
-
-    /// Like [`Node::serve_on`], with another environment than the machine's: see [`Node::start_in`].
-    ///
-    /// # Errors
-    /// [`StartError`].
-    pub async fn serve_in(
-        server: ServerConfig,
-        listeners: Listeners,
-        change: impl FnOnce(Environment) -> Environment,
-    ) -> Result<Self, StartError> {
-        let (server, security, environment) = Self::prepare(server).await?;
-        let (services, waits_for) = (Handle::current(), watch::Sender::default());
-        let prepared = (server, security, change(environment));
-        Self::serve_sockets(prepared, listeners.into(), services, waits_for).await
-    }
-
-    /// Completes the configuration, and opens the certificates and the disk.
-    fn prepare(mut server: ServerConfig) -> BoxFuture<'static, Result<Prepared, StartError>> {
-        Box::pin(async move {
-            server.validate().map_err(|error| StartError::Config(error.to_string()))?;
-            let config =
-                if server.seeds.is_some() { server.config } else { followed(server.config)? };
-            server.config = memory::fit_buffers(config, server.memory_bytes);
-            let copy = server.clone();
-            let (security, environment) = blocking(move || {
-                let security = Security::open(&copy).map_err(security_error)?;
-                if let Some(exposure) = security.exposure() {
-                    log::warn!("{exposure}");
-                }
-                let environment = Environment::of_secured(&copy.config, &security, copy.etcd)?;
-                Ok((security, environment))
-            })
-            .await?;
-            Ok((server, security, environment))
-        })
-    }
-
-    fn serve_sockets(
-        (server, security, environment): Prepared,
-        sockets: Sockets,
-        services: Handle,
-        waits_for: watch::Sender<String>,
-    ) -> BoxFuture<'static, Result<Self, StartError>> {
-        Box::pin(async move {
-            let replica = match &server.seeds {
-                Some(seeds) => {
-                    let (server, security, sockets) = (&server, &security, &sockets);
-                    let start = seeded::Start { server, security, sockets, waits_for: &waits_for };
-                    start.discover(seeds, environment).await?
-                }
-                None => open(server.config.clone(), environment).await?,
-            };
-            Self::start_replica(replica, server, security, Some(sockets), services).await
-        })
-    }
-
-    /// Like [`Node::start_on`], with a custom environment: your own strategies or health checks,
-    /// or, for fault injection, a disk, transport or clock. Begin with [`Environment::of_machine`].
+    /// Like [`Node::start_on`], with your own strategies or health checks. Begin with
+    /// [`Environment::of_machine`], for the same configuration.
     ///
     /// # Errors
     /// [`StartError`].
@@ -218,43 +138,61 @@ impl Node {
         listeners: Listeners,
         environment: Environment,
     ) -> Result<Self, StartError> {
-        Self::start_plain(config, listeners, environment).await
+        let waits_for = watch::Sender::default();
+        Self::serve(config, environment, listeners.into(), Handle::current(), waits_for).await
     }
 
-    fn start_plain(
+    /// Boxed: a future is compiled in the crate that polls or boxes it, and that should not be the embedder's.
+    fn serve(
         config: Config,
-        listeners: Listeners,
         environment: Environment,
+        sockets: Sockets,
+        services: Handle,
+        waits_for: watch::Sender<String>,
     ) -> BoxFuture<'static, Result<Self, StartError>> {
         Box::pin(async move {
-            let config = memory::fit_buffers(followed(config)?, None);
-            let replica = open(config.clone(), environment).await?;
-            let (security, services) = (Security::default(), Handle::current());
-            let sockets = Some(listeners.into());
-            Self::start_replica(replica, config.into(), security, sockets, services).await
+            let config = completed(config)?;
+            let security = environment.security.clone();
+            if !security.is_for(&config) {
+                let message =
+                    "the environment was made for a configuration with another [security] section";
+                return Err(StartError::Config(message.into()));
+            }
+            if let Some(exposure) = security.exposure() {
+                log::warn!("{exposure}");
+            }
+
+            let replica = match &config.seeds {
+                Some(seeds) => {
+                    let start = seeded::Start {
+                        config: &config,
+                        security: &security,
+                        sockets: &sockets,
+                        waits_for: &waits_for,
+                    };
+                    start.discover(seeds, environment).await?
+                }
+                None => blocking(move || Replica::open(config, environment)).await?,
+            };
+            Self::start_replica(replica, security, Some(sockets), services).await
         })
     }
 
     /// Without `sockets`, the caller carries the calls of peers and clients.
     async fn start_replica(
         mut replica: Replica,
-        server: ServerConfig,
         security: Security,
         sockets: Option<Sockets>,
         services: Handle,
     ) -> Result<Self, StartError> {
-        let (addresses, etcd) = (Addresses::of(sockets.as_ref())?, server.etcd_limits());
+        let addresses = Addresses::of(sockets.as_ref())?;
         let (peer, client, metrics) =
             sockets.map_or((None, None, None), |it| (Some(it.peer), it.client, it.http));
         let (client, metrics) = (move_to(&services, client)?, move_to(&services, metrics)?);
-        let ServerConfig { http, silence_ms_max, webhook_request, memory_bytes, .. } = server;
         let (stop_clients, stop_peers) = (CancellationToken::new(), CancellationToken::new());
         let stop_on_drop = [stop_clients.clone().drop_guard(), stop_peers.clone().drop_guard()];
 
         let config = replica.inner.config().clone();
-        replica.inner.set_silence(silence_ms_max);
-        replica.control.webhook_request = webhook_request;
-        replica.control.actions = server.health_actions;
         replica.services = Some(services.clone());
         let replica = Arc::new(replica);
         let (storage, tasks) = (replica.storage_metrics(), replica.inner.tasks().clone());
@@ -265,8 +203,7 @@ impl Node {
             let server = server::router(&config, routes);
             serve_peers(server, &tasks, listener, acceptor, stop_peers.clone())
         });
-        let http = (addresses.metrics, &http, etcd);
-        let servers = Servers::new((&config, memory_bytes), security.clone(), http, storage, tasks);
+        let servers = Servers::new(&config, security.clone(), addresses.metrics, storage, tasks);
         let servers = servers.map_err(metrics_error)?;
         let metrics = metrics.map(|listener| {
             let _services = services.enter();
@@ -284,10 +221,15 @@ impl Node {
             }
         };
         let _services = services.enter();
-        let (routes, direct, vitals) =
-            servers.start_services(&coordinator, server.slow_request_ms, stop_clients.clone())?;
+        let (routes, direct, vitals) = servers.start_services(
+            &coordinator,
+            config.log.slow_request_ms,
+            stop_clients.clone(),
+        )?;
         replica.inner.set_introspection(Arc::new(vitals));
-        replica.inner.fail_after(memory::report(coordinator.store().clone(), memory_bytes));
+        replica
+            .inner
+            .fail_after(memory::report(coordinator.store().clone(), config.node.memory_bytes));
         let reloading = security.clone().reload_periodically();
         task::spawn(stop_clients.clone().run_until_cancelled_owned(reloading));
         addresses.log(&coordinator);
@@ -399,30 +341,37 @@ async fn stop_when_failed(mut fatal: watch::Receiver<Option<Fatal>>, stop: Cance
     }
 }
 
-/// Applies the data directory's rejoin file to the configuration, and validates the result.
-fn followed(config: Config) -> Result<Config, StartError> {
-    let config = rejoin::follow(config).map_err(|error| StartError::Config(error.to_string()))?;
-    config.validate().map_err(|error| StartError::Config(error.to_string()))?;
-    Ok(config)
+/// Validates the configuration, applies the data directory's rejoin file, and fits the buffers to the memory.
+fn completed(mut config: Config) -> Result<Config, StartError> {
+    config.validate().map_err(invalid)?;
+    if config.seeds.is_none() {
+        config = rejoin::follow(config).map_err(invalid)?;
+        config.validate().map_err(invalid)?;
+    }
+    Ok(memory::fit_buffers(config))
+}
+
+fn invalid(error: impl ToString) -> StartError {
+    StartError::Config(error.to_string())
 }
 
 impl Environment {
-    /// Returns the environment of the real machine: a disk in the data directory, which is created
-    /// if missing, the gRPC transport, and the system clock.
-    ///
-    /// # Errors
-    /// Fails if the data directory cannot be created.
-    pub fn of_machine(config: &Config) -> Result<Self, StartError> {
-        Self::of_secured(config, &Security::default(), false)
+    /// Runs [`Environment::of_machine`] on a thread that may block.
+    fn prepare(config: &Config) -> BoxFuture<'static, Result<Self, StartError>> {
+        let config = config.clone();
+        Box::pin(blocking(move || Self::of_machine(&config)))
     }
 
-    fn of_secured(
-        config: &Config,
-        security: &Security,
-        serves_etcd: bool,
-    ) -> Result<Self, StartError> {
+    /// Returns the environment of the real machine: the data directory, which is created if missing,
+    /// the certificates, and the built-in strategies and health checks.
+    ///
+    /// # Errors
+    /// Fails if the configuration or its certificates are invalid, or the data directory cannot be created.
+    pub fn of_machine(config: &Config) -> Result<Self, StartError> {
+        let config = &completed(config.clone())?;
+        let security = Security::open(config).map_err(security_error)?;
         let timing = Timing::of(config.raft.election_max());
-        let transport = GrpcTransport::secured(timing, security);
+        let transport = GrpcTransport::secured(timing, &security);
         Ok(Self {
             disk: disk_of(config)?,
             executor: Executor::Threads,
@@ -432,7 +381,8 @@ impl Environment {
             // JavaScript integers have only 53 bits.
             draw_cluster_id: || rand::random::<u64>() >> 11,
             strategies: Strategies::builtin(),
-            checks: Checks::builtin(&config.node.data_dir).with_server(security, serves_etcd),
+            checks: Checks::builtin(&config.node.data_dir).with_server(&security, config.etcd),
+            security,
         })
     }
 }
@@ -456,10 +406,6 @@ fn serve_clients(
     let replica = Arc::downgrade(replica);
     let waits_for = move || replica.upgrade().map(|it| it.inner.waits_for()).unwrap_or_default();
     servers.serve_clients(Arc::new(waits_for), listener, stop)
-}
-
-async fn open(config: Config, environment: Environment) -> Result<Replica, StartError> {
-    blocking(move || Replica::open(config, environment)).await
 }
 
 async fn blocking<T: Send + 'static>(

@@ -10,33 +10,42 @@ use std::sync::Arc;
 
 use quorate_control::{Control, coordinator::Coordinator, health::Checks, planner::Planner};
 use quorate_core::{Level, MemberId};
-use quorate_http::RequestOptions;
 use quorate_plan::Strategies;
 pub use quorate_replica::replica::StartError;
 use quorate_replica::{
     clock::Clock,
     config::Config,
     replica as inner,
+    security::Security,
     transport::{Peer, Transport},
 };
 use quorate_storage::{Disk, Executor, Fatal, SimulatedBarrier};
 use tokio::{runtime::Handle, sync::watch};
 
-/// A coordinator's external dependencies, which tests and simulations can replace.
+/// What a coordinator runs with, besides its configuration. Simulations also replace its disk, transport and clock.
 #[derive(Clone)]
 pub struct Environment {
     /// The disk that stores its data.
+    #[doc(hidden)]
     pub disk: Arc<dyn Disk>,
     /// Where blocking work runs.
+    #[doc(hidden)]
     pub executor: Executor,
     /// The simulated duration of a log fsync. Applies only where blocking work runs in tasks.
+    #[doc(hidden)]
     pub simulated_barrier: SimulatedBarrier,
     /// The transport to its peers.
+    #[doc(hidden)]
     pub transport: Arc<dyn Transport>,
     /// The wall clock.
+    #[doc(hidden)]
     pub clock: Arc<dyn Clock>,
     /// Generates the random id of a new cluster.
+    #[doc(hidden)]
     pub draw_cluster_id: fn() -> u64,
+    /// The certificates that the transport and the servers share.
+    #[doc(hidden)]
+    pub security: Security,
     /// The partitioning strategies. Must be the same on every member, since the one that receives a
     /// request plans it.
     pub strategies: Strategies,
@@ -56,6 +65,7 @@ impl Environment {
             draw_cluster_id,
             strategies,
             checks,
+            security: _,
         } = self;
         let planner = Planner::new(strategies, executor, config.limits.plans_max);
         (
@@ -67,12 +77,7 @@ impl Environment {
                 clock,
                 draw_cluster_id,
             },
-            Control {
-                planner,
-                checks,
-                webhook_request: RequestOptions::default(),
-                actions: Default::default(),
-            },
+            Control { planner, checks },
         )
     }
 }

@@ -9,10 +9,7 @@ use std::{
 };
 
 use futures::{FutureExt as _, StreamExt as _, stream};
-use quorate_control::{
-    activity::Panics,
-    coordinator::{Coordinator, HasStore},
-};
+use quorate_control::{activity::Panics, coordinator::Coordinator};
 use quorate_grpc::{
     http::{self, Shown},
     metrics::{CertificateCollector, Metrics, StateCollector, StorageCollector, TokenCollector},
@@ -34,7 +31,7 @@ use quorate_platform::{
     task::{self, inherit},
 };
 use quorate_replica::{
-    config::{self, Config, EtcdLimits},
+    config::{Config, EtcdLimits},
     memory,
     overload::Descriptors,
     security::Security,
@@ -120,12 +117,15 @@ impl Servers {
     /// Prepares the servers without starting them. `http` is the address of the metrics, the web UI
     /// and the HTTP API. `memory_bytes` is `node.memory_bytes`.
     pub(crate) fn new(
-        (config, memory_bytes): (&Config, Option<u64>),
+        config: &Config,
         security: Security,
-        (http, rules, etcd): (SocketAddr, &config::Http, Option<EtcdLimits>),
+        http: SocketAddr,
         storage: Arc<StorageMetrics>,
         tasks: Tasks,
     ) -> Result<Self, prometheus::Error> {
+        let rules = &config.http;
+        let etcd = config.etcd_limits();
+        let memory_bytes = config.node.memory_bytes;
         let metrics = Metrics::new();
         metrics.add(StorageCollector::new(storage))?;
         metrics.add(quorate_grpc::metrics::ResourceCollector::new(config.node.data_dir.clone()))?;

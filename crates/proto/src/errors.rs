@@ -67,8 +67,8 @@ pub enum Reason {
 }
 
 impl Reason {
-    /// The reasons of release 0.1. The length was released, so it omits [`Reason::QuotaExceeded`].
-    pub const ALL: [Self; 18] = [
+    /// All reasons.
+    pub const ALL: [Self; 19] = [
         Self::InvalidField,
         Self::LimitExceeded,
         Self::PreconditionFailed,
@@ -87,6 +87,7 @@ impl Reason {
         Self::LevelTooLow,
         Self::Unauthenticated,
         Self::PermissionDenied,
+        Self::QuotaExceeded,
     ];
 
     /// Returns the name used in error details.
@@ -118,7 +119,7 @@ impl Reason {
     /// Parses a name from error details. Returns `None` if it is unknown.
     #[must_use]
     pub fn from_text(text: &str) -> Option<Self> {
-        Self::ALL.into_iter().chain([Self::QuotaExceeded]).find(|reason| reason.as_str() == text)
+        Self::ALL.into_iter().find(|reason| reason.as_str() == text)
     }
 
     /// Returns the default gRPC code for this reason. A sender may override it.

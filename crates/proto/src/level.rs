@@ -1,8 +1,7 @@
 //! The request header in which a client advertises its feature level ([`quorate_core::base::level`]).
 //!
-//! It is a header rather than a field so that code that builds requests need not know about it. A
-//! client that omits it is assumed to have the level of the first release, and receives no records
-//! of kinds that were added later.
+//! A library sends it, so that a watch with an empty filter never gets a record of a later release, which
+//! the library could not decode. Generated clients skip what they do not know, and need not send it.
 
 use quorate_core::Level;
 use tonic::metadata::{MetadataMap, MetadataValue};
@@ -22,9 +21,22 @@ pub fn told(value: Option<&[u8]>) -> Level {
     Level::told(number)
 }
 
+/// Returns the feature level whose kinds of records a watch with an empty filter gets. `value` is the
+/// header's value; without it, that is every stored kind.
+#[must_use]
+pub fn of_subscriber(value: Option<&[u8]>) -> Level {
+    if value.is_some() { told(value).max(Level::SERVED_MIN) } else { Level::NEWEST }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_subscriber_without_the_header_gets_every_kind() {
+        assert_eq!(of_subscriber(None), Level::NEWEST);
+        assert_eq!(of_subscriber(Some(b"12")), Level::new(12));
+    }
 
     #[test]
     fn the_advertised_level_is_parsed() {

@@ -29,7 +29,7 @@ pub mod v1 {
     tonic::include_proto!("quorate.v1");
 }
 
-/// A header, and lists that the build derives from the descriptors, for Quorate's own crates. Not part of the released API.
+/// A header, and lists that the build derives from the descriptors, for Quorate's own crates.
 #[doc(hidden)]
 pub mod internal {
     pub use crate::headers::InHeader;

@@ -235,7 +235,7 @@ impl Client {
 
     fn leader(&self, py: Python<'_>, election: String) -> PyResult<Py<PyAny>> {
         let client = self.client.clone();
-        self.face.run(py, async move { Ok(client.leader(&election).await?.map(Leader::new)) })
+        self.face.run(py, async move { Ok(client.leader_at(&election).await?.map(Leader::new)) })
     }
 
     fn singleton(&self, py: Python<'_>, name: &str, ttl: f64) -> PyResult<Singleton> {

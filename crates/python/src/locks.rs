@@ -42,20 +42,20 @@ impl Held {
             (None, _) if is_own_session => {
                 Self::Lock(lock_in_own_session(session, queue, within).await?)
             }
-            (Some(value), None) => Self::Leadership(session.campaign(queue, value).await?),
-            (Some(_), Some(Duration::ZERO)) if client.leader(queue).await?.is_some() => {
+            (Some(value), None) => Self::Leadership(session.campaign_at(queue, value).await?),
+            (Some(_), Some(Duration::ZERO)) if client.leader_at(queue).await?.is_some() => {
                 return Err(LockError::Timeout);
             }
             (Some(value), Some(limit)) => {
                 let limit = limit.max(CANDIDACY);
-                let led = timeout(limit, session.campaign(queue, value)).await;
+                let led = timeout(limit, session.campaign_at(queue, value)).await;
                 Self::Leadership(led.map_err(|_| LockError::Timeout)??)
             }
-            (None, None) => Self::Lock(session.lock(queue).await?),
+            (None, None) => Self::Lock(session.lock_at(queue).await?),
             (None, Some(Duration::ZERO)) => {
-                Self::Lock(session.try_lock(queue).await?.ok_or(LockError::Timeout)?)
+                Self::Lock(session.try_lock_at(queue).await?.ok_or(LockError::Timeout)?)
             }
-            (None, Some(limit)) => Self::Lock(session.lock_within(queue, limit).await?),
+            (None, Some(limit)) => Self::Lock(session.lock_at_within(queue, limit).await?),
         })
     }
 

@@ -10,7 +10,7 @@
 //! revision of it. So a late step of a cancelled write cannot damage a later one.
 
 use bytes::{Bytes, BytesMut};
-use quorate_client::{FoundRecord, TransactionBuilder, entries};
+use quorate_client::{FoundRecord, IntoValue, TransactionBuilder, entries};
 use quorate_core::{Key, Record, Revision};
 use serde::{Deserialize, Serialize};
 
@@ -52,8 +52,8 @@ impl Shard {
     ///
     /// # Errors
     /// Fails like [`Shard::put`], or with [`Error::Contended`] if another `put_blob` of the key began meanwhile.
-    pub async fn put_blob(&self, key: &str, value: impl Into<Bytes>) -> Result<(), Error> {
-        let (value, head_key) = (value.into(), head_key(key));
+    pub async fn put_blob(&self, key: &str, value: impl IntoValue) -> Result<(), Error> {
+        let (value, head_key) = (value.into_value(), head_key(key));
         let is_small = value.len() <= PART_BYTES;
         if is_small {
             let write = self.transaction().when_absent(&head_key).put(key, value.clone());

@@ -45,7 +45,6 @@ mod mirror;
 #[cfg(feature = "coordinator-core")]
 mod node;
 mod pause;
-mod put;
 mod session;
 mod shards;
 mod singleton;
@@ -90,7 +89,7 @@ pub mod store {
 
     pub use bytes::Bytes;
 
-    pub use crate::put::IntoValue;
+    pub use quorate_client::IntoValue;
     pub use quorate_client::{
         Backoff, Call, Client as RawClient, ClientConfig, Code, Consistency, DeletedRecords,
         Endpoint, Error as CallError, ErrorKind, FirstEndpoint, FoundRecord, Header, IntoKey,
@@ -117,7 +116,7 @@ pub mod store {
     };
 }
 
-/// For the Python package, the sidecar and the simulation only. Not part of the released API.
+/// For the Python package, the sidecar and the simulation only.
 #[doc(hidden)]
 pub mod internal {
     #[cfg(feature = "coordinator-core")]

@@ -155,7 +155,9 @@ impl Work {
     async fn has_others(&self, client: &Client) -> Result<bool, Error> {
         match self {
             Self::Set(set) => set.has_others(client).await,
-            Self::Singleton(name, _) => Ok(client.leader(&election_prefix(name)).await?.is_some()),
+            Self::Singleton(name, _) => {
+                Ok(client.leader_at(&election_prefix(name)).await?.is_some())
+            }
         }
     }
 

@@ -37,13 +37,13 @@ impl Client {
     /// # Errors
     /// Fails if the cluster is unreachable.
     pub async fn leader(&self, election: &str) -> Result<Option<Leader>, Error> {
-        self.raw.leader(&election_prefix(election)).await
+        self.raw.leader_at(&election_prefix(election)).await
     }
 
     /// Watches an election or singleton for leader changes.
     #[must_use]
     pub fn watch_leader(&self, election: &str) -> LeaderWatch {
-        self.raw.watch_leader(&election_prefix(election))
+        self.raw.watch_leader_at(&election_prefix(election))
     }
 }
 
@@ -54,7 +54,7 @@ impl Session {
     /// # Errors
     /// Fails if the session is lost or a call fails.
     pub async fn lock(&self, name: &str) -> Result<Lock, LockError> {
-        self.0.lock(&lock_prefix(name)).await
+        self.0.lock_at(&lock_prefix(name)).await
     }
 
     /// Like [`Session::lock`], with a timeout.
@@ -62,7 +62,7 @@ impl Session {
     /// # Errors
     /// Fails like `Session::lock`, or with [`LockError::Timeout`].
     pub async fn lock_within(&self, name: &str, timeout: Duration) -> Result<Lock, LockError> {
-        self.0.lock_within(&lock_prefix(name), timeout).await
+        self.0.lock_at_within(&lock_prefix(name), timeout).await
     }
 
     /// Acquires a lock if it is free. Returns `None` if it is held.
@@ -70,7 +70,7 @@ impl Session {
     /// # Errors
     /// Fails like [`Session::lock`].
     pub async fn try_lock(&self, name: &str) -> Result<Option<Lock>, LockError> {
-        self.0.try_lock(&lock_prefix(name)).await
+        self.0.try_lock_at(&lock_prefix(name)).await
     }
 
     /// Waits until this session leads an election. It is the same election as Python's and as that of
@@ -83,7 +83,7 @@ impl Session {
         election: &str,
         value: impl Into<Bytes>,
     ) -> Result<Leadership, LockError> {
-        self.0.campaign(&election_prefix(election), value).await
+        self.0.campaign_at(&election_prefix(election), value).await
     }
 }
 

@@ -331,7 +331,7 @@ impl Candidate {
         job: &mut Option<RunningJob>,
     ) -> Result<(), LockError> {
         let (singleton, label) = (self.name.as_str(), self.clients.fenced.config().label.clone());
-        let won = session.campaign(&election_prefix(singleton), label).await?;
+        let won = session.campaign_at(&election_prefix(singleton), label).await?;
         let leadership = leadership.insert(Arc::new(won));
         tracing::info!(singleton, epoch = %leadership.epoch(), "starting the job");
         let (client, session) = (self.clients.fenced.clone(), session.clone());

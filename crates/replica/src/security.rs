@@ -22,7 +22,7 @@ use quorate_tls::{
 use tokio::time::sleep;
 
 pub use self::{denials::Denials, token_uses::TokenUses};
-use crate::config::{ServerConfig, open_certificates};
+use crate::config::{self, Config, open_certificates};
 
 /// How often the files are reloaded in the background. New TLS connections reload them as often as
 /// every second.
@@ -35,6 +35,8 @@ pub struct Security {
     /// Whether other machines can connect without TLS, although plain mode was not chosen
     /// explicitly.
     is_exposed: bool,
+    /// The section that this was opened from.
+    section: Arc<config::Security>,
 }
 
 #[derive(Debug)]
@@ -108,11 +110,16 @@ impl Security {
     ///
     /// # Errors
     /// Fails if the credentials are unreadable or invalid.
-    pub fn open(server: &ServerConfig) -> Result<Self, TlsError> {
-        let (config, listen) = (&server.security, &server.config.listen);
+    pub fn open(server: &Config) -> Result<Self, TlsError> {
+        let (config, listen) = (&server.security, &server.listen);
+        let section = Arc::new(config.clone());
         let Some((members, warnings)) = open_certificates(server)? else {
             let beyond = [listen.client, listen.peer].iter().any(|it| !it.ip().is_loopback());
-            return Ok(Self { secured: None, is_exposed: beyond && config.mode.is_none() });
+            return Ok(Self {
+                secured: None,
+                is_exposed: beyond && config.mode.is_none(),
+                section,
+            });
         };
         for warning in warnings {
             log::warn!("{warning}");
@@ -128,7 +135,13 @@ impl Security {
         Ok(Self {
             secured: Some(Arc::new(Secured { mode, members, auth_policy })),
             is_exposed: false,
+            section,
         })
+    }
+
+    /// Returns whether this was opened from the `[security]` section of `server`.
+    pub fn is_for(&self, server: &Config) -> bool {
+        *self.section == server.security
     }
 
     /// Replaces `security.members`.
@@ -173,7 +186,7 @@ impl Security {
     pub fn of_clients(&self) -> Result<(Acceptor, AuthPolicy), TlsError> {
         let Some(it) = &self.secured else { return Ok((Acceptor::plain(), AuthPolicy::open())) };
         let acceptor = Acceptor::of_anybody(it.mode, it.members.certificates().clone())?;
-        Ok((acceptor.monitored(), it.auth_policy.clone()))
+        Ok((acceptor, it.auth_policy.clone()))
     }
 
     /// Returns the acceptor for other coordinators.

@@ -23,7 +23,7 @@ use crate::{
 };
 
 /// ALPN protocols, in order of preference. gRPC needs HTTP/2; browsers and Prometheus may use
-/// either version. The first is only for monitored connections.
+/// either version.
 const PROTOCOLS: [&[u8]; 4] = [renewal::HTTP_2, b"h2", b"http/1.1", renewal::PROTOCOL];
 
 /// How long a refused client has to read the alert.
@@ -57,8 +57,8 @@ pub struct Acceptor {
     /// Whether clients must present a certificate.
     requires: bool,
     pub(crate) allowlist: Allowlist,
-    /// None: certificates are checked only during the handshake.
-    monitored: Option<Connections>,
+    /// The open connections, whose certificates are checked for as long as they last.
+    connections: Connections,
 }
 
 /// An accepted connection.
@@ -78,7 +78,13 @@ impl Acceptor {
     #[must_use]
     pub fn plain() -> Self {
         let allowlist = Allowlist::Any;
-        Self { mode: Mode::Plain, certificates: None, requires: false, allowlist, monitored: None }
+        Self {
+            mode: Mode::Plain,
+            certificates: None,
+            requires: false,
+            allowlist,
+            connections: Connections::default(),
+        }
     }
 
     /// Creates an acceptor for which client certificates are optional. A client that presents one
@@ -115,15 +121,13 @@ impl Acceptor {
         allowlist: Allowlist,
     ) -> Result<Self, TlsError> {
         certificates.now().key().ok_or_else(TlsError::no_certificate)?;
-        Ok(Self { mode, certificates: Some(certificates), requires, allowlist, monitored: None })
-    }
-
-    /// Makes the acceptor return [`Stream::Monitored`]. This is opt-in because released programs may
-    /// match on [`Stream::Tls`].
-    #[doc(hidden)]
-    #[must_use]
-    pub fn monitored(self) -> Self {
-        Self { monitored: Some(Connections::default()), ..self }
+        Ok(Self {
+            mode,
+            certificates: Some(certificates),
+            requires,
+            allowlist,
+            connections: Connections::default(),
+        })
     }
 
     /// Returns whether connections are accepted as plaintext, without waiting for their first byte.
@@ -174,20 +178,13 @@ impl Acceptor {
             let (tls, peer) = self.handshake(stream, certificates).await?;
             if tls.get_ref().1.alpn_protocol() == Some(renewal::PROTOCOL) {
                 // The client reports any failure. Either way, there is nothing to serve.
-                if let Some(connections) = &self.monitored {
-                    drop(connections.renew(tls, peer).await);
-                }
+                drop(self.connections.renew(tls, peer).await);
                 return Err(TlsError::Left);
             }
             let certificate = peer.as_ref().and_then(|peer| Certificate::read(peer.leaf()));
-            let stream = match &self.monitored {
-                None => Stream::Tls(Box::new(tls.into())),
-                Some(connections) => {
-                    let binding = renewal::binding(tls.get_ref().1).map_err(failed)?;
-                    let monitor = connections.monitor(binding, peer, certificates.clone());
-                    Stream::Monitored(Box::new(Monitored::new(tls.into(), monitor)))
-                }
-            };
+            let binding = renewal::binding(tls.get_ref().1).map_err(failed)?;
+            let monitor = self.connections.monitor(binding, peer, certificates.clone());
+            let stream = Stream::Monitored(Box::new(Monitored::new(tls.into(), monitor)));
             Ok(Accepted { stream, certificate, is_refused: false })
         });
         let late = |_| {
@@ -208,8 +205,7 @@ impl Acceptor {
             return Err(TlsError::Left);
         }
         let handshake = Handshake::new(credentials, self.allowlist.clone(), self.requires);
-        let protocols = if self.monitored.is_some() { &PROTOCOLS[..] } else { &PROTOCOLS[1..] };
-        let acceptor = TlsAcceptor::from(Arc::new(handshake.server(protocols)?));
+        let acceptor = TlsAcceptor::from(Arc::new(handshake.server(&PROTOCOLS)?));
         match acceptor.accept(stream).into_fallible().await {
             Ok(tls) => Ok((tls, handshake.peer())),
             Err((error, stream)) => {

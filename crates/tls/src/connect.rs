@@ -88,9 +88,8 @@ impl Connector {
         Self { or_plain: true, ..self }
     }
 
-    /// Makes the connector return [`Stream::Monitored`]. This is opt-in because released programs may
-    /// match on [`Stream::Tls`].
-    #[doc(hidden)]
+    /// Makes the connector return [`Stream::Monitored`], for connections between coordinators, which
+    /// last longer than their certificates.
     #[must_use]
     pub fn monitored(self) -> Self {
         Self { tls: self.tls.map(|tls| Secured { is_monitored: true, ..tls }), ..self }

@@ -41,7 +41,7 @@ mod signature;
 mod stream;
 mod trust;
 
-/// For the other crates of Quorate. Not part of the released API.
+/// For the other crates of Quorate.
 #[doc(hidden)]
 pub mod internal {
     #[cfg(feature = "authority")]

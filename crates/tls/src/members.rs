@@ -84,7 +84,6 @@ impl Members {
     /// Fails if there is no certificate to present.
     pub fn acceptor(&self, mode: Mode) -> Result<Acceptor, TlsError> {
         Acceptor::new(mode, self.certificates.clone(), true, self.allowlist.clone())
-            .map(Acceptor::monitored)
     }
 
     /// Returns a connector to the other members, with the handshake timeout `handshake_max`.

@@ -10,7 +10,7 @@ use crate::{accept::Acceptor, allowlist::Allowlist, credentials::provider, error
 /// A domain-separation prefix, so that a signed statement is never valid in a TLS handshake.
 const CONTEXT: &[u8] = b"Quorate signed statement\0";
 
-/// For coordinators only. Not part of the released API.
+/// For coordinators only.
 #[doc(hidden)]
 impl Acceptor {
     /// Signs a statement with this side's key. Returns the signature and the certificate chain, in DER.

@@ -89,7 +89,7 @@ impl Load for Locks {
 /// Takes a lock, makes an effect and gives it back; whether all of that went well.
 async fn take_once(bench: &Arc<Bench>, lock: KeyId, node: MemberId) -> bool {
     let Some((_client, session)) = bench.enter(TTL).await else { return false };
-    let Ok(taken) = session.lock_within(&lock_name(lock), WAIT).await else { return false };
+    let Ok(taken) = session.lock_at_within(&lock_name(lock), WAIT).await else { return false };
     let mut held = Held::new(bench.clone(), lock, &taken);
     let kept = held.still(&taken);
     held.effect(node).await;
@@ -135,7 +135,7 @@ impl Holder {
                 break;
             }
             let lock = KeyId(self.actor.rng.random_range(0..LOCKS));
-            match session.lock_within(&lock_name(lock), WAIT).await {
+            match session.lock_at_within(&lock_name(lock), WAIT).await {
                 Ok(taken) => match self.hold(lock, taken).await {
                     ControlFlow::Continue(()) => {}
                     ControlFlow::Break(kept) => return Some((client, session, kept)),

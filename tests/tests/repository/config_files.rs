@@ -9,7 +9,7 @@ use std::{
 
 use quorate_client::dataflow::network_file;
 use quorate_core::{MemberId, Settings};
-use quorate_node::config::{Config, ServerConfig};
+use quorate_node::config::Config;
 use quorate_worker::Components;
 
 fn files(folder: &Path) -> Vec<PathBuf> {
@@ -35,8 +35,8 @@ fn every_shipped_file_is_loaded() {
             assert_eq!(spec.validate(&Settings::default()), Ok(()), "{}", name.display());
             networks += 1;
         } else if name.starts_with("secured") {
-            let server = ServerConfig::from_toml_with(&text, []).expect("a secured coordinator");
-            assert_eq!(name, PathBuf::from(format!("secured/node{}.toml", server.config.node.id)));
+            let server = Config::from_toml_with(&text, []).expect("a secured coordinator");
+            assert_eq!(name, PathBuf::from(format!("secured/node{}.toml", server.node.id)));
             assert!(server.security.files().is_some(), "{}", name.display());
         } else if name.starts_with("grow") {
             let config = Config::from_toml(&text).expect("a coordinator's configuration");
@@ -53,7 +53,7 @@ fn every_shipped_file_is_loaded() {
             let config = Config::from_toml(&text).expect("a coordinator's configuration");
             assert_eq!(config.node.id, MemberId(1), "the file of every field");
         } else if name == Path::new("seeds.toml") || name.starts_with("seeds") {
-            let server = ServerConfig::from_toml_with(&text, []).expect("a coordinator with seeds");
+            let server = Config::from_toml_with(&text, []).expect("a coordinator with seeds");
             assert_eq!(server.seeds.map(|seeds| seeds.addresses.len()), Some(3));
         } else if name == Path::new("workers.toml") {
             assert!(!network_file::read_workers(&file).expect("workers").is_empty());

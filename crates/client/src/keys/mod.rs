@@ -4,3 +4,4 @@ pub mod expiry;
 pub(crate) mod export;
 pub mod records;
 pub mod transaction;
+pub(crate) mod value;

@@ -23,6 +23,7 @@ use crate::{
     },
     client::Client,
     error::Error,
+    keys::value::IntoValue,
 };
 
 /// A record with its revisions, as returned by a read.
@@ -103,8 +104,8 @@ impl Client {
     /// # Ok(())
     /// # }
     /// ```
-    pub fn put(&self, key: impl IntoKey, value: impl Into<Bytes>) -> Call<Put> {
-        let (key, value) = (key.into_key(), value.into());
+    pub fn put(&self, key: impl IntoKey, value: impl IntoValue) -> Call<Put> {
+        let (key, value) = (key.into_key(), value.into_value());
         Call::new(self, Put { key, value, return_previous: false, session: None })
     }
 

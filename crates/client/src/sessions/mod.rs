@@ -1,4 +1,4 @@
-//! Listing and ending the cluster's sessions. For a client's own sessions, see [`crate::session`].
+//! Listing and ending the cluster's sessions. For a client's own sessions, see [`crate::sessions::session`].
 
 pub mod evictions;
 pub(crate) mod exactly_once;

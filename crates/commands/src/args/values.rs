@@ -132,8 +132,7 @@ pub(super) fn label(text: &str) -> Result<(String, String), String> {
 pub(super) fn kind(text: &str) -> Result<Kind, String> {
     Kind::from_text(text).ok_or_else(|| {
         let views = quorate_core::internal::view::View::ALL.map(|view| view.kind());
-        let kinds: Vec<_> =
-            quorate_core::internal::KINDS.iter().chain(&views).map(|kind| kind.as_str()).collect();
+        let kinds: Vec<_> = Kind::ALL.iter().chain(&views).map(|kind| kind.as_str()).collect();
         format!("expected one of {}", kinds.join(", "))
     })
 }

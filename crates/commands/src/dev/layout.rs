@@ -11,7 +11,7 @@ use std::{
 
 use anyhow::{Context, Result};
 use quorate_core::MemberId;
-use quorate_node::config::{Config, Listen, ReservedPort, Security, ServerConfig};
+use quorate_node::config::{Config, Listen, ReservedPort, Security};
 use tempfile::TempDir;
 
 use super::secured::Certificates;
@@ -54,8 +54,6 @@ pub(super) struct Features {
 pub(super) struct Member {
     /// Its configuration.
     pub(super) config: Config,
-    /// The settings of its file that `config` does not hold.
-    server: ServerConfig,
     /// Its configuration file.
     pub(super) file: PathBuf,
 }
@@ -110,12 +108,12 @@ impl Layout {
                 "warning: `dev` ignores log.filter and log.format: use --log and --log-format",
             );
         }
-        let has_tls = members.iter().any(|member| member.server.security.files().is_some());
+        let has_tls = members.iter().any(|member| member.config.security.files().is_some());
         if tls && !has_tls {
             let message = format!("the cluster in {} has no TLS", dir.display());
             return Err(Failure::usage(message).hint("start it without --tls").into());
         }
-        if etcd && !members.iter().all(|member| member.server.etcd) {
+        if etcd && !members.iter().all(|member| member.config.etcd) {
             let message = format!("the cluster in {} does not serve etcd's API", dir.display());
             let hint = "add the line `etcd = true` below [listen] in its three configuration files";
             return Err(Failure::usage(message).hint(hint).into());
@@ -148,7 +146,7 @@ impl Layout {
 
     /// Returns the URLs at which members serve etcd's API.
     pub(super) fn etcd_endpoints(&self) -> Vec<String> {
-        let serving = self.members.iter().filter(|member| member.server.etcd);
+        let serving = self.members.iter().filter(|member| member.config.etcd);
         serving
             .map(|member| format!("{}://{}", self.scheme(), member.config.listen.client))
             .collect()
@@ -173,13 +171,12 @@ impl Member {
         let file = file(dir, id);
         let text =
             fs::read_to_string(&file).with_context(|| format!("cannot read {}", file.display()))?;
-        let read = ServerConfig::from_toml_with(&text, []);
-        let mut server = read.with_context(|| file.display().to_string())?;
-        let mut config = server.config.clone();
+        let read = Config::from_toml_with(&text, []);
+        let mut config = read.with_context(|| file.display().to_string())?;
         // The directory may have been moved since the file was written.
         config.node.data_dir = dir.join(format!("node{id}"));
-        if server.security.files().is_some() {
-            let (here, set) = (Certificates::of(dir).server(id, MEMBERS), &mut server.security);
+        if config.security.files().is_some() {
+            let (here, set) = (Certificates::of(dir).server(id, MEMBERS), &mut config.security);
             for (path, here) in [
                 (&mut set.ca, here.ca),
                 (&mut set.certificate, here.certificate),
@@ -190,14 +187,7 @@ impl Member {
                 }
             }
         }
-        Ok(Self { config, server, file })
-    }
-
-    /// Returns the member's complete configuration.
-    pub(super) fn server(&self) -> ServerConfig {
-        let mut server = self.server.clone();
-        server.config = self.config.clone();
-        server
+        Ok(Self { config, file })
     }
 
     pub(super) fn id(&self) -> MemberId {
@@ -306,7 +296,7 @@ mod tests {
         let [with, without] = [(); 2].map(|()| tempfile::tempdir().unwrap());
         Layout::open(Some(with.path()), Some(0), etcd).unwrap().close().unwrap();
         let layout = Layout::open(Some(with.path()), None, plain).unwrap();
-        assert!(layout.members.iter().all(|member| member.server().etcd));
+        assert!(layout.members.iter().all(|member| member.config.etcd));
         Layout::open(Some(without.path()), Some(0), plain).unwrap().close().unwrap();
         let error = Layout::open(Some(without.path()), None, etcd).unwrap_err();
         assert!(error.to_string().ends_with("does not serve etcd's API"), "{error}");
@@ -341,7 +331,7 @@ mod tests {
         for tls in [true, false] {
             let layout = Layout::open(Some(&after), None, Features { tls, ..TLS }).unwrap();
             assert!(layout.security().unwrap().is_secured());
-            let server = layout.members[2].server();
+            let server = layout.members[2].config.clone();
             assert!(server.security.certificate.ends_with("after/certificates/node3.pem"));
             layout.close().unwrap();
         }

@@ -13,5 +13,5 @@ pub use self::panics::message as panic_message;
 pub use self::{
     controllers::{Activity, ControllerCounts, ControllerName, HoldReason, MoveCause},
     health::{CheckCounts, HealthActivity, HealthCounts, WebhookCounts},
-    panics::{PanicPlace, Panics, PanicsExt},
+    panics::{PanicPlace, Panics},
 };

@@ -51,25 +51,18 @@ impl Panics {
     pub fn count(&self, place: PanicPlace) -> u64 {
         self.0[place as usize].load(Ordering::Relaxed)
     }
+
+    /// Counts and logs a caught panic.
+    pub fn caught(&self, place: PanicPlace, message: impl Display) {
+        self.0[place as usize].fetch_add(1, Ordering::Relaxed);
+        log::error!(place = place.as_str(), %message, "caught a panic and kept running: please report this bug");
+    }
 }
 
 /// Extracts the message from a panic payload.
 pub fn message(panic: &(dyn Any + Send)) -> &str {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no message")
-}
-
-/// Methods of [`Panics`] for our other crates. This trait is not exported, so they are not public API.
-pub trait PanicsExt {
-    /// Counts and logs a caught panic.
-    fn caught(&self, place: PanicPlace, message: impl Display);
-}
-
-impl PanicsExt for Panics {
-    fn caught(&self, place: PanicPlace, message: impl Display) {
-        self.0[place as usize].fetch_add(1, Ordering::Relaxed);
-        log::error!(place = place.as_str(), %message, "caught a panic and kept running: please report this bug");
-    }
 }
 
 #[cfg(test)]

@@ -28,7 +28,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     activity::{ControllerName, HoldReason},
-    coordinator::{Coordinator, HasStore},
+    coordinator::Coordinator,
 };
 
 /// Timeout of a proposal.

@@ -200,26 +200,20 @@ impl Checks {
     pub(super) fn iter(&self) -> impl Iterator<Item = &Arc<dyn HealthCheck>> {
         self.0.iter()
     }
+
+    /// Adds the checks of a coordinator that serves on sockets: TLS, denied calls, and the history length that
+    /// etcd's clients need.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn with_server(self, security: &Security, serves_etcd: bool) -> Self {
+        let checks = self.with(builtin::ConnectionSecurity(security.clone()));
+        let checks = checks.with(builtin::AccessDenied(security.denials()));
+        if serves_etcd { checks.with(builtin::HistoryShort::default()) } else { checks }
+    }
 }
 
 impl fmt::Debug for Checks {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_list().entries(self.0.iter().map(|check| check.name())).finish()
-    }
-}
-
-/// Methods of [`Checks`] for our other crates. This trait is not exported, so they are not public API.
-pub trait ChecksExt {
-    /// Adds the checks of a coordinator that serves on sockets: TLS, denied calls, and the history length that
-    /// etcd's clients need.
-    #[must_use]
-    fn with_server(self, security: &Security, serves_etcd: bool) -> Self;
-}
-
-impl ChecksExt for Checks {
-    fn with_server(self, security: &Security, serves_etcd: bool) -> Self {
-        let checks = self.with(builtin::ConnectionSecurity(security.clone()));
-        let checks = checks.with(builtin::AccessDenied(security.denials()));
-        if serves_etcd { checks.with(builtin::HistoryShort::default()) } else { checks }
     }
 }

@@ -11,10 +11,7 @@ use super::{
     event_lines::{Line, LineLevel, Lines},
     new_events::EventCursor,
 };
-use crate::{
-    activity::HealthActivity,
-    coordinator::{Coordinator, HasStore},
-};
+use crate::{activity::HealthActivity, coordinator::Coordinator};
 
 /// How long a line waits for further events that say the same.
 const COLLECT_FOR: Duration = Duration::from_secs(1);

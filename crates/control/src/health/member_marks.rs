@@ -10,7 +10,7 @@ use quorate_proto::v1;
 use quorate_replica::{members::MemberInfo, other_members::OtherMembers};
 use quorate_storage::Mark;
 
-use crate::coordinator::{Coordinator, HasStore};
+use crate::coordinator::Coordinator;
 
 /// Client for the members' state marks. Clones share the connections. The default value queries no
 /// member.

@@ -37,9 +37,9 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::action::why_unusable;
 pub use self::check::{
-    Checks, ChecksExt, Finding, Findings, HealthCheck, HealthContext, Pace, Recovery, Scope,
+    Checks, Finding, Findings, HealthCheck, HealthContext, Pace, Recovery, Scope,
 };
-use crate::coordinator::{Coordinator, HasStore as _};
+use crate::coordinator::Coordinator;
 pub(crate) use webhook::Hook;
 
 /// Starts the health checks, the event log and the webhook. They run until `stop`.

@@ -27,8 +27,8 @@ use super::{
     member_marks::MemberMarks,
 };
 use crate::{
-    activity::{PanicPlace, Panics, PanicsExt, panic_message},
-    coordinator::{Coordinator, HasStore},
+    activity::{PanicPlace, Panics, panic_message},
+    coordinator::Coordinator,
 };
 
 /// Timeout of a proposal: the next run proposes again.

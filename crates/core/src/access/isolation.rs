@@ -2,7 +2,7 @@
 //! itself requires.
 //!
 //! Coordinators check them when a request arrives, at any feature level. Apply checks them only from
-//! [`WITH_ISOLATION`](crate::level::WITH_ISOLATION) on, because members of older releases do not know them.
+//! [`WITH_ISOLATION`](crate::base::level::WITH_ISOLATION) on, because members of older releases do not know them.
 
 use super::{AccountName, Attribution, Need, Right, Role, listing::Visible, permission::is_within};
 use crate::{

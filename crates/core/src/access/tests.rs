@@ -90,7 +90,7 @@ fn a_permission_covers_what_it_names_and_nothing_else() {
 }
 
 fn range() -> impl Strategy<Value = KeyRange> {
-    let kind = || proptest::sample::select(crate::store::kind::KINDS.to_vec());
+    let kind = || proptest::sample::select(Kind::ALL.to_vec());
     let bytes = || "[ab/]{0,3}|n/0|\\PC{0,2}".prop_map(Bytes::from);
     prop_oneof![
         (kind(), bytes()).prop_map(|(kind, bytes)| KeyRange::Single(Key { kind, bytes })),

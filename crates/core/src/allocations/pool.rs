@@ -1,6 +1,6 @@
 //! Resource pools, their tenants and their allocations.
 //!
-//! Defines the types. `apply` changes them, and [`crate::invariant`] checks the rules that span
+//! Defines the types. `apply` changes them, and [`crate::store::invariant`] checks the rules that span
 //! records.
 
 use std::collections::BTreeMap;

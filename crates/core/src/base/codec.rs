@@ -1,7 +1,7 @@
 //! The encoding of this crate's values on disk and between coordinators: a format version byte,
 //! then bincode's standard configuration.
 //!
-//! The version is the lowest feature level that can decode the value ([`crate::level`]); it is
+//! The version is the lowest feature level that can decode the value ([`crate::base::level`]); it is
 //! [`FORMAT`] for everything in the first release. Fields and variants are stored by position: new
 //! variants go at the end of their enum and declare their level, and only `extensible!` structs
 //! gain fields. A test pins the bytes of each.

@@ -9,8 +9,6 @@ macro_rules! named_enums {
         $name:ident {
             $($(#[$variant_doc:meta])+ $variant:ident = $text:literal,)+
         }
-        // Variants that are not in `ALL`, because its length is released API.
-        $(added { $($(#[$added_doc:meta])+ $added:ident = $added_text:literal,)+ })?
     )+) => {$(
         $(#[$doc])+
         #[derive(
@@ -19,11 +17,10 @@ macro_rules! named_enums {
         #[non_exhaustive]
         pub enum $name {
             $($(#[$variant_doc])+ $variant,)+
-            $($($(#[$added_doc])+ $added,)+)?
         }
 
         impl $name {
-            /// All variants as of release 0.1, in declaration order.
+            /// All variants, in declaration order.
             pub const ALL: [Self; [$($text),+].len()] = [$(Self::$variant),+];
 
             /// Returns the name used in text and JSON.
@@ -31,7 +28,6 @@ macro_rules! named_enums {
             pub const fn as_str(self) -> &'static str {
                 match self {
                     $(Self::$variant => $text,)+
-                    $($(Self::$added => $added_text,)+)?
                 }
             }
 
@@ -44,8 +40,7 @@ macro_rules! named_enums {
             /// Returns the variant with this wire number, if any.
             #[must_use]
             pub fn from_number(number: i32) -> Option<Self> {
-                let mut all = Self::ALL.into_iter()$(.chain([$(Self::$added),+]))?;
-                all.find(|one| one.number() == number)
+                Self::ALL.into_iter().find(|one| one.number() == number)
             }
         }
 

@@ -76,7 +76,7 @@ fn check_requests(state: &State, report: &mut Report) {
     let mut windows: BTreeMap<SessionId, Window> = BTreeMap::new();
     let mut kept: BTreeMap<SessionId, (Serial, u64)> = BTreeMap::new();
     let (mut count, mut sum) = (0, 0_u64);
-    let lowest = Key { kind: Kind::INTERNAL[0], bytes: Bytes::new() };
+    let lowest = Key { kind: Kind::Window, bytes: Bytes::new() };
     for (key, versioned) in state.requests.records_from(&lowest) {
         count += 1;
         sum = sum.wrapping_add(hash::record(&key, &versioned));

@@ -427,7 +427,7 @@ pub enum Guard {
         /// The epoch of the sender's grant.
         epoch: Epoch,
     },
-    /// Like `Partition`, with the epoch's [token](Epoch::token). It needs feature level 12.
+    /// Like `Partition`, with the epoch's [token](Epoch::token).
     Token {
         /// The partition.
         id: PartitionId,

@@ -117,7 +117,7 @@ impl fmt::Display for Mutation {
     }
 }
 
-/// A deliberate bug, of the client library or a coordinator, that is not part of the released API.
+/// A deliberate bug, of the client library or a coordinator.
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum InternalMutation {

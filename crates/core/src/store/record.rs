@@ -1,6 +1,6 @@
 //! The value types of records, except for kinds that have their own module.
 //!
-//! Defines only the types. [`crate::kind`] lists the kinds, and [`crate::invariant`] checks the rules
+//! Defines only the types. [`crate::store::kind`] lists the kinds, and [`crate::store::invariant`] checks the rules
 //! that span records.
 
 use std::{
@@ -148,7 +148,7 @@ pub struct Network {
 
 /// The user's description of a network.
 ///
-/// In canonical form, processes are sorted by id and connections by (from, to). [`crate::network`]
+/// In canonical form, processes are sorted by id and connections by (from, to). [`crate::registry::network`]
 /// defines what is valid.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetworkSpec {

@@ -85,8 +85,6 @@ named_enums! {
         LevelTooLow = "LEVEL_TOO_LOW",
         /// The caller lacks a required permission.
         PermissionDenied = "PERMISSION_DENIED",
-    }
-    added {
         /// The store, or a prefix, would grow beyond its quota.
         QuotaExceeded = "QUOTA_EXCEEDED",
     }

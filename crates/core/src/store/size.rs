@@ -1,5 +1,5 @@
 //! The accounted size of records and changes in bytes, for limits and for the history's budget.
-//! [`crate::kind`] assigns a size function to each kind.
+//! [`crate::store::kind`] assigns a size function to each kind.
 //!
 //! Invariant: sizes are computed from lengths alone, so every replica gets the same result. They
 //! estimate memory use, with fixed overheads around the data.

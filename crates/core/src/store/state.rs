@@ -22,7 +22,7 @@ use crate::{
     },
     cluster::{
         restore::{switch::LastSwitch, writes::LastWrite},
-        setting::{Settings, table::SettingTable},
+        setting::Settings,
     },
     connections::{
         adjacency::Adjacency,
@@ -62,7 +62,7 @@ pub struct State {
     pub(crate) revision: Revision,
     pub(crate) time_ms: u64,
     pub(crate) history: History,
-    pub(crate) settings: Arc<SettingTable>,
+    pub(crate) settings: Arc<Settings>,
     /// The sum of the records' hashes, without those of internal kinds.
     pub(crate) sum: u64,
     /// The records bound to each session. Derived from the records.
@@ -365,7 +365,7 @@ impl State {
     /// Returns the settings in effect.
     #[must_use]
     pub fn settings(&self) -> &Settings {
-        &self.settings.released
+        &self.settings
     }
 
     /// Advances the clock monotonically, because leaders' clocks differ slightly.

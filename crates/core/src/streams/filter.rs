@@ -10,10 +10,7 @@ use crate::{
         level::Level,
         name::Name,
     },
-    store::{
-        kind::{KINDS, Kind},
-        record::Record,
-    },
+    store::{kind::Kind, record::Record},
     streams::event::Change,
 };
 
@@ -21,7 +18,7 @@ use crate::{
 /// everything.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Filter {
-    /// Only these kinds. Empty: all but the [views](crate::view).
+    /// Only these kinds. Empty: all but the [views](crate::streams::view).
     pub kinds: Vec<Kind>,
     /// Only keys that begin with these bytes. Empty: all.
     pub key_prefix: Bytes,
@@ -41,7 +38,7 @@ impl Filter {
     #[must_use]
     pub fn at_level(mut self, known: Level) -> Self {
         if self.kinds.is_empty() {
-            self.kinds = known_kinds(KINDS.map(|kind| (kind, kind.since())), known);
+            self.kinds = known_kinds(Kind::ALL.map(|kind| (kind, kind.since())), known);
         }
         self
     }
@@ -89,7 +86,7 @@ impl Filter {
         let partition = self.partition.as_ref().map(|partition| &partition.network);
         let network = self.network.as_ref().or(partition);
         let wanted = |kind: &Kind| self.kinds.is_empty() || self.kinds.contains(kind);
-        KINDS.into_iter().filter(wanted).filter_map(move |kind| match network {
+        Kind::ALL.into_iter().filter(wanted).filter_map(move |kind| match network {
             Some(network) => Some(kind.place()?.range(kind, network)),
             None => Some(KeyRange::Prefix(kind, self.key_prefix.clone())),
         })

@@ -1,6 +1,6 @@
 //! The JSON body of `/health`.
 
-use quorate_control::coordinator::{Coordinator, HasStore};
+use quorate_control::coordinator::Coordinator;
 use quorate_replica::vitals::role_name;
 
 use crate::service::is_serving;

@@ -38,7 +38,7 @@ pub use connections::ConnectionMetrics;
 pub use leaders::LeaderMetrics;
 pub use resources::ResourceCollector;
 pub(crate) use resources::process_families;
-pub use rpc::{RpcMetrics, RpcMetricsExt};
+pub use rpc::RpcMetrics;
 pub use sessions::SessionMetrics;
 pub use shedding::{Resource, Shedding};
 pub use state::StateCollector;

@@ -76,6 +76,15 @@ impl RpcMetrics {
             code => self.requests.with_label_values(&[method.name, code_name(code)]).inc(),
         }
     }
+
+    /// Returns a handle to the same counters for a layer that serves the methods at `paths`.
+    pub fn with_methods(self, paths: impl IntoIterator<Item = &'static str>) -> Self {
+        let method = |path: &'static str| {
+            let name = path.strip_prefix("/quorate.v1.").unwrap_or(&path[1..]);
+            (path, Method::new(name, &self.requests, &self.seconds))
+        };
+        Self { methods: Arc::new(paths.into_iter().map(method).collect()), ..self }
+    }
 }
 
 fn code_name(code: Code) -> &'static str {
@@ -97,21 +106,5 @@ fn code_name(code: Code) -> &'static str {
         Code::Unavailable => "UNAVAILABLE",
         Code::DataLoss => "DATA_LOSS",
         Code::Unauthenticated => "UNAUTHENTICATED",
-    }
-}
-
-/// Methods of [`RpcMetrics`] for our other crates. This trait is not exported, so they are not public API.
-pub trait RpcMetricsExt {
-    /// Returns a handle to the same counters for a layer that serves the methods at `paths`.
-    fn with_methods(self, paths: impl IntoIterator<Item = &'static str>) -> Self;
-}
-
-impl RpcMetricsExt for RpcMetrics {
-    fn with_methods(self, paths: impl IntoIterator<Item = &'static str>) -> Self {
-        let method = |path: &'static str| {
-            let name = path.strip_prefix("/quorate.v1.").unwrap_or(&path[1..]);
-            (path, Method::new(name, &self.requests, &self.seconds))
-        };
-        Self { methods: Arc::new(paths.into_iter().map(method).collect()), ..self }
     }
 }

@@ -17,7 +17,7 @@ use prometheus::{
 };
 use quorate_control::{
     activity::{PanicPlace, Panics},
-    coordinator::{Coordinator, HasStore as _},
+    coordinator::Coordinator,
 };
 use quorate_core::{
     Connection, ConnectionState, ConnectionStatus, Link, LinkState, Name, Network, OwnerState,

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use quorate_control::coordinator::HasStore;
 use quorate_platform::task::inherit;
 use quorate_proto::{
     DESCRIPTORS,

@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use quorate_control::coordinator::{Coordinator, HasStore};
+use quorate_control::coordinator::Coordinator;
 use quorate_core::{AccountName, LogIndex, Revision, internal::watch::Topic};
 use quorate_platform::task::{inherit, run_blocking, spawn};
 use quorate_proto::{ErrorDetails, Reason};
@@ -120,6 +120,25 @@ impl Watches {
 
     pub(crate) fn scans(&self) -> Scans {
         self.0.scans.clone()
+    }
+
+    /// Admits one more watch, or fails at the limit.
+    pub fn admit(&self, identity: &Identity) -> Result<Permit, Status> {
+        self.0.admit(identity)
+    }
+
+    /// Creates the notifications of one stream.
+    pub fn ticks(&self) -> Ticks {
+        self.0.ticks()
+    }
+
+    /// Runs heavy work for a stream in the queue of heavy reads.
+    pub fn in_turn<T: Send + 'static>(
+        &self,
+        identity: &Identity,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> impl Future<Output = Result<T, Status>> + Send {
+        self.0.in_turn(identity, work)
     }
 }
 
@@ -276,39 +295,5 @@ impl Pacer {
             changed = self.contact.changed() => changed.is_ok(),
             changed = self.starved.changed() => changed.is_ok(),
         }
-    }
-}
-
-/// Methods of [`Watches`] for our other crates. This trait is not exported, so they are not public API.
-pub trait WatchesExt {
-    /// Admits one more watch, or fails at the limit.
-    fn admit(&self, identity: &Identity) -> Result<Permit, Status>;
-
-    /// Creates the notifications of one stream.
-    fn ticks(&self) -> Ticks;
-
-    /// Runs heavy work for a stream in the queue of heavy reads.
-    fn in_turn<T: Send + 'static>(
-        &self,
-        identity: &Identity,
-        work: impl FnOnce() -> T + Send + 'static,
-    ) -> impl Future<Output = Result<T, Status>> + Send;
-}
-
-impl WatchesExt for Watches {
-    fn admit(&self, identity: &Identity) -> Result<Permit, Status> {
-        self.0.admit(identity)
-    }
-
-    fn ticks(&self) -> Ticks {
-        self.0.ticks()
-    }
-
-    fn in_turn<T: Send + 'static>(
-        &self,
-        identity: &Identity,
-        work: impl FnOnce() -> T + Send + 'static,
-    ) -> impl Future<Output = Result<T, Status>> + Send {
-        self.0.in_turn(identity, work)
     }
 }

@@ -9,5 +9,5 @@ mod start;
 mod subscription;
 mod watcher;
 
-pub use hub::{Permit, Ticks, Watches, WatchesExt};
+pub use hub::{Permit, Ticks, Watches};
 pub use server::WatchServer;

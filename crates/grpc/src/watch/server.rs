@@ -51,7 +51,8 @@ impl WatchServer {
     async fn open(self, request: Request<Body>) -> Result<Subscription, Status> {
         let hub = self.watches.0;
         let deadline = deadline::of(request.headers(), &hub.limits);
-        let known = level::told(request.headers().get(level::HEADER).map(HeaderValue::as_bytes));
+        let known =
+            level::of_subscriber(request.headers().get(level::HEADER).map(HeaderValue::as_bytes));
         let limit = hub.limits.request_bytes_max;
         let identity = request.extensions().get::<Identity>().cloned().unwrap_or_default();
         let share = request.extensions().get().cloned().unwrap_or_default();

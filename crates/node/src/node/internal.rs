@@ -1,15 +1,14 @@
 //! What the `quorate` crate needs to embed a coordinator, and the simulation to run one.
-//! Not part of the released API.
 
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use quorate_control::coordinator::{Coordinator, HasStore};
+use quorate_control::coordinator::Coordinator;
 pub use quorate_control::health::why_unusable;
 pub use quorate_grpc::service::keys::direct::{DirectReads, DirectStore};
 pub use quorate_replica::config::open_certificates;
 use quorate_replica::{
-    config::{Listeners, ServerConfig},
+    config::{Config, Listeners},
     security::Security,
     store::Store,
     transport::Transport,
@@ -20,7 +19,7 @@ use tonic::service::Routes;
 
 use super::Node;
 pub use super::applicant::Applicant;
-use crate::replica::{Replica, StartError};
+use crate::replica::{Environment, Replica, StartError};
 pub use quorate_replica::{redundancy::Redundancy, transport::seed::Seed};
 
 /// The bound sockets of a coordinator. Only the peer socket is required.
@@ -49,7 +48,7 @@ impl From<Listeners> for Sockets {
     }
 }
 
-/// Like [`Node::serve_on`], with optional client and HTTP sockets. With seeds, `waits_for` receives
+/// Like [`Node::start_on`], with optional client and HTTP sockets. With seeds, `waits_for` receives
 /// text that completes "waiting for".
 ///
 /// Consensus and sessions run on the caller's runtime; controllers, health checks and the servers for clients run on
@@ -58,12 +57,12 @@ impl From<Listeners> for Sockets {
 /// # Errors
 /// [`StartError`].
 pub async fn serve(
-    server: ServerConfig,
+    config: Config,
     sockets: Sockets,
     services: Handle,
     waits_for: watch::Sender<String>,
 ) -> Result<Node, StartError> {
-    serve_wrapped(server, sockets, services, waits_for, Box::new(|transport| transport)).await
+    serve_wrapped(config, sockets, services, waits_for, Box::new(|transport| transport)).await
 }
 
 /// Wraps the transport between members, to inject faults.
@@ -74,26 +73,23 @@ pub type WrapTransport = Box<dyn FnOnce(Arc<dyn Transport>) -> Arc<dyn Transport
 /// # Errors
 /// [`StartError`].
 pub async fn serve_wrapped(
-    server: ServerConfig,
+    config: Config,
     sockets: Sockets,
     services: Handle,
     waits_for: watch::Sender<String>,
     wrap: WrapTransport,
 ) -> Result<Node, StartError> {
-    let (server, security, mut environment) = Node::prepare(server).await?;
+    let mut environment = Environment::prepare(&config).await?;
     environment.transport = wrap(environment.transport);
-    Node::serve_sockets((server, security, environment), sockets, services, waits_for).await
+    Node::serve(config, environment, sockets, services, waits_for).await
 }
 
 /// Starts a node without sockets, for a simulation. The caller serves [`Replica::peer`] and [`routes`].
 ///
 /// # Errors
 /// [`StartError`].
-pub fn serve_unbound(
-    replica: Replica,
-    server: ServerConfig,
-) -> BoxFuture<'static, Result<Node, StartError>> {
-    Box::pin(Node::start_replica(replica, server, Security::default(), None, Handle::current()))
+pub fn serve_unbound(replica: Replica) -> BoxFuture<'static, Result<Node, StartError>> {
+    Box::pin(Node::start_replica(replica, Security::default(), None, Handle::current()))
 }
 
 /// The node's replica, for fault injection.
@@ -142,11 +138,11 @@ pub async fn leave(replica: &Replica) {
 ///
 /// # Errors
 /// Fails, and changes nothing, if the other members would reject this one.
-pub fn reload(node: &Node, server: &ServerConfig) -> Result<(), String> {
-    if server.security.files().is_some() {
-        node.security.set_members(&server.security.members).map_err(|it| it.to_string())?;
+pub fn reload(node: &Node, config: &Config) -> Result<(), String> {
+    if config.security.files().is_some() {
+        node.security.set_members(&config.security.members).map_err(|it| it.to_string())?;
     }
-    if let Some(seeds) = &server.seeds {
+    if let Some(seeds) = &config.seeds {
         node.replica.inner.set_seeds(seeds.clone());
     }
     Ok(())

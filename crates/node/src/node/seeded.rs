@@ -7,7 +7,7 @@ use std::{path::Path, sync::Arc};
 use quorate_platform::log;
 use quorate_replica::{
     bootstrap::BootstrapError,
-    config::{Seeds, ServerConfig, ServerConfigExt},
+    config::{Config, Seeds},
     memory,
     security::Security,
     tasks::Tasks,
@@ -27,7 +27,7 @@ use crate::{
 
 /// The inputs for starting a node with seeds.
 pub(super) struct Start<'a> {
-    pub(super) server: &'a ServerConfig,
+    pub(super) config: &'a Config,
     pub(super) security: &'a Security,
     pub(super) sockets: &'a Sockets,
     pub(super) waits_for: &'a watch::Sender<String>,
@@ -45,7 +45,7 @@ impl Start<'_> {
             match self.serve_during_discovery(applicant).await {
                 Err(StartError::Bootstrap(BootstrapError::Removed { me, message })) => {
                     log::warn!(member = %me, reason = message, "this member was removed");
-                    let config = self.server.config.clone();
+                    let config = self.config.clone();
                     environment.disk = blocking(move || {
                         begin_archive(&config.node.data_dir)?;
                         // The former disk has open files, which are about to move.
@@ -59,9 +59,9 @@ impl Start<'_> {
     }
 
     async fn open(&self, seeds: Seeds, environment: Environment) -> Result<Applicant, StartError> {
-        let (config, addresses) = (self.server.config.clone(), Addresses::of(Some(self.sockets))?);
+        let (config, addresses) = (self.config.clone(), Addresses::of(Some(self.sockets))?);
         let bound = (addresses.peer, self.sockets.client.as_ref().map(|_| addresses.client));
-        let configured = self.server.memory_bytes;
+        let configured = self.config.node.memory_bytes;
         blocking(move || {
             archive(&config.node.data_dir)?;
             let applicant = Applicant::open(config, seeds, bound, environment)?;
@@ -76,7 +76,7 @@ impl Start<'_> {
         let tasks = Tasks::new(stop.clone(), watch::Sender::new(None));
         let routes = seed::add_service(Routes::default(), applicant.service());
         let acceptor = self.security.of_peers().map_err(security_error)?;
-        let server = server::router(&self.server.config, routes);
+        let server = server::router(self.config, routes);
         serve_peers(server, &tasks, duplicate(&self.sockets.peer)?, acceptor, stop.clone());
 
         let storage = applicant.inner.storage_metrics();
@@ -84,13 +84,8 @@ impl Start<'_> {
         if let Ok(result) = tokio::time::timeout(SOON, &mut discovery).await {
             return result;
         }
-        let http = (
-            Addresses::of(Some(self.sockets))?.metrics,
-            &self.server.http,
-            self.server.etcd_limits(),
-        );
-        let config = (&self.server.config, self.server.memory_bytes);
-        let servers = Servers::new(config, self.security.clone(), http, storage, tasks);
+        let http = Addresses::of(Some(self.sockets))?.metrics;
+        let servers = Servers::new(self.config, self.security.clone(), http, storage, tasks);
         let servers = servers.map_err(metrics_error)?;
         if let Some(http) = &self.sockets.http {
             servers.serve_metrics(duplicate(http)?, stop.clone()).map_err(security_error)?;

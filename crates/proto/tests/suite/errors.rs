@@ -65,6 +65,7 @@ fn reasons_have_their_names_and_codes() {
         (Reason::LevelTooLow, "LEVEL_TOO_LOW", Code::FailedPrecondition),
         (Reason::Unauthenticated, "UNAUTHENTICATED", Code::Unauthenticated),
         (Reason::PermissionDenied, "PERMISSION_DENIED", Code::PermissionDenied),
+        (Reason::QuotaExceeded, "QUOTA_EXCEEDED", Code::FailedPrecondition),
     ];
     assert_eq!(named.len(), Reason::ALL.len());
     for (reason, name, code) in named {

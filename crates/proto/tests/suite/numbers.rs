@@ -2,7 +2,7 @@
 
 use quorate_core::{
     ApplyOutcome, ConnectionState, Kind, LinkState, OwnerState, PartitionState, Severity,
-    WorkerState, internal::KINDS, registry::plan::ProcessReason,
+    WorkerState, registry::plan::ProcessReason,
 };
 use quorate_proto::{Reason, v1};
 
@@ -13,10 +13,14 @@ fn on_the_wire(prefix: &str, name: &str) -> String {
 
 #[test]
 fn kinds_have_their_numbers() {
-    for kind in KINDS {
+    for kind in Kind::ALL {
         assert_eq!(v1::Kind::from(kind).as_str_name(), on_the_wire("KIND", kind.as_str()));
     }
-    assert!(Kind::INTERNAL.iter().all(|kind| v1::Kind::from(*kind) == v1::Kind::Unspecified));
+    assert!(
+        [Kind::Window, Kind::Reply]
+            .iter()
+            .all(|kind| v1::Kind::from(*kind) == v1::Kind::Unspecified)
+    );
 }
 
 #[test]

@@ -6,7 +6,7 @@ use futures::future::BoxFuture;
 use quorate_client::{ClientConfig, access::security::Security, internal::Embedding};
 use quorate_core::Name;
 use quorate_node::{
-    config::{SecurityMode, ServerConfig},
+    config::{Config, SecurityMode},
     internal::{self, Sockets},
 };
 use tokio::{net::TcpListener, runtime::Handle, sync::watch, time::timeout};
@@ -20,7 +20,7 @@ const IN_PROCESS: &str = "in-process:1";
 /// How long blocking work may delay the end of the node's threads.
 const JOIN_MAX: Duration = Duration::from_secs(30);
 
-type Configure = Box<dyn FnOnce(&mut ServerConfig) + Send>;
+type Configure = Box<dyn FnOnce(&mut Config) + Send>;
 
 /// The configuration of a [`Node`]. All copies of a service use the same one, except for their own
 /// addresses.
@@ -72,7 +72,7 @@ impl NodeBuilder {
     /// address nor one of the seeds.
     pub fn advertise(self, address: impl ToString) -> Self {
         let address = address.to_string();
-        self.configure(|server| server.config.advertise.peer = Some(address))
+        self.configure(|server| server.advertise.peer = Some(address))
     }
 
     /// Sets the peer addresses of the founding members, usually three. They bootstrap the cluster
@@ -110,7 +110,7 @@ impl NodeBuilder {
     ) -> Self {
         let files = (ca.into(), certificate.into(), key.into());
         let members = members.into_iter().map(|name| name.to_string()).collect();
-        self.configure(|ServerConfig { security, .. }| {
+        self.configure(|Config { security, .. }| {
             (security.ca, security.certificate, security.key) = files;
             (security.mode, security.members) = (Some(SecurityMode::Tls), members);
         })
@@ -128,7 +128,7 @@ impl NodeBuilder {
     /// Limits this node's share of the process's memory, in bytes; at least 64 MiB. The default is
     /// all of it. The store's default quota is derived from the smallest voter's limit.
     pub fn memory_bytes(self, bytes: u64) -> Self {
-        self.configure(move |server| server.memory_bytes = Some(bytes))
+        self.configure(move |server| server.node.memory_bytes = Some(bytes))
     }
 
     /// Makes [`NodeBuilder::start`] fail after `timeout`, naming what it waited for. By default it
@@ -139,7 +139,7 @@ impl NodeBuilder {
 
     /// Changes anything else that `quorate serve` reads from its file: Raft timing, limits, initial
     /// settings, the administrator's account.
-    pub fn configure(mut self, change: impl FnOnce(&mut ServerConfig) + Send + 'static) -> Self {
+    pub fn configure(mut self, change: impl FnOnce(&mut Config) + Send + 'static) -> Self {
         self.changes.push(Box::new(change));
         self
     }
@@ -198,7 +198,7 @@ impl NodeBuilder {
         waiting: watch::Sender<String>,
     ) -> Result<(quorate_node::Node, Security), StartError> {
         let name = Name::new(&self.name).map_err(|error| invalid(error).context("cluster name"))?;
-        let mut server = ServerConfig::seeded(name, self.data_dir, self.seeds);
+        let mut server = Config::seeded(name, self.data_dir, self.seeds);
         self.changes.into_iter().for_each(|change| change(&mut server));
         let peer = match self.peer {
             Listen::Address(address) => bind(&address).await?,
@@ -210,7 +210,7 @@ impl NodeBuilder {
         let client = futures::future::OptionFuture::from(self.client.as_deref().map(bind));
         let http = futures::future::OptionFuture::from(self.http.as_deref().map(bind));
         let sockets = Sockets::new(peer, client.await.transpose()?, http.await.transpose()?);
-        let (files, data_dir) = (server.security.files(), server.config.node.data_dir.clone());
+        let (files, data_dir) = (server.security.files(), server.node.data_dir.clone());
         let node = internal::serve_wrapped(server, sockets, services, waiting, self.wrap)
             .await
             .map_err(|cause| StartError::of_coordinator(cause, &data_dir))?;

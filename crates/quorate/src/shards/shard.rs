@@ -13,10 +13,10 @@ use std::{
     },
 };
 
-use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_client::{
-    Call, Client, Error, FoundRecord, IntoKey, IntoRange, OwnedPartition, TransactionBuilder,
+    Call, Client, Error, FoundRecord, IntoKey, IntoRange, IntoValue, OwnedPartition,
+    TransactionBuilder,
     internal::{Loads, fenced_transaction, get_direct, has_ended, owner_read_revision},
     keys::transaction::Commit,
 };
@@ -282,7 +282,7 @@ impl Shard {
     }
 
     /// Writes an entry, fenced by this epoch. See [`Shard::transaction`].
-    pub fn put(&self, key: impl IntoKey, value: impl Into<Bytes>) -> Call<Commit> {
+    pub fn put(&self, key: impl IntoKey, value: impl IntoValue) -> Call<Commit> {
         self.transaction().put(key, value).commit()
     }
 

@@ -106,7 +106,7 @@ async fn a_loop_of_reads_lets_other_tasks_run_and_ends_with_the_node() {
 async fn the_request_limit_applies_in_process() {
     let rig = Rig::new(1);
     // Below the size up to which requests skip the encoding, where the limit is normally checked.
-    let builder = rig.builder(0).configure(|it| it.config.limits.request_bytes_max = 4_096);
+    let builder = rig.builder(0).configure(|it| it.limits.request_bytes_max = 4_096);
     let node = builder.start().await.unwrap();
     node.client().put("k", vec![0; 3_000]).await.unwrap();
     let error = node.client().put("k", vec![0; 5_000]).await.unwrap_err();

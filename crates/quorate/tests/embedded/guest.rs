@@ -54,7 +54,7 @@ async fn blocking_the_runtime_for_longer_than_an_election_changes_nothing() {
     let starts = (0..3).map(|copy| {
         let builder = rig.builder(copy).configure(|server| {
             // Any election fails this test, so other tests on the same cores must not cause one.
-            let raft = &mut server.config.raft;
+            let raft = &mut server.raft;
             (raft.election_ms_min, raft.election_ms_max) = (2_000, 3_000);
         });
         builder.start()

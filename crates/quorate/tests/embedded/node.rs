@@ -20,7 +20,7 @@ async fn the_peer_server_drops_a_connection_that_ignores_pings() {
     let rig = Rig::new(1);
     let builder = rig.builder(0).configure(|server| {
         // The ping interval and timeout derive from these, and pass in real time.
-        let raft = &mut server.config.raft;
+        let raft = &mut server.raft;
         (raft.heartbeat_ms, raft.election_ms_min, raft.election_ms_max) = (50, 200, 400);
     });
     let node = builder.start().await.unwrap();

@@ -4,7 +4,7 @@ use futures::future::try_join_all;
 use quorate::{
     Client, Error, Values,
     pools::AcquireError,
-    store::{Bytes, LockError},
+    store::{IntoValue, LockError},
 };
 use quorate_testkit::{
     SimCluster,
@@ -36,13 +36,14 @@ async fn calls_run_in_tasks_and_together() {
 }
 
 #[tokio::test(crate = "simulated")]
-async fn put_takes_borrowed_strings_and_all_that_it_took() -> Result<(), Error> {
-    async fn forward(client: &Client, value: impl Into<Bytes>) -> Result<(), Error> {
+async fn put_takes_owned_and_borrowed_values() -> Result<(), Error> {
+    async fn forward(client: &Client, value: impl IntoValue) -> Result<(), Error> {
         Ok(client.put("key", value).await.map(drop)?)
     }
 
     let cluster = SimCluster::serving(1).await;
     let client = connect(&cluster);
+    forward(&client, String::from(" borrowed ").trim()).await?;
     forward(&client, "literal").await?;
     client.put("key", vec![1, 2]).await?;
     client.put("key", [1, 2].into_iter().collect::<Vec<_>>()).await?;

@@ -86,8 +86,8 @@ async fn locks_and_elections_get_a_key_prefix_except_on_a_raw_session() {
     let lock = session.lock("billing").await.unwrap();
     assert!(lock.key().text().starts_with("lock/billing/"));
     assert!(session.try_lock("billing").await.unwrap().is_none());
-    assert!(raw.try_lock("lock/billing").await.unwrap().is_none());
-    assert!(raw.lock("billing").await.unwrap().key().text().starts_with("billing/"));
+    assert!(raw.try_lock_at("lock/billing").await.unwrap().is_none());
+    assert!(raw.lock_at("billing").await.unwrap().key().text().starts_with("billing/"));
     let leadership = session.campaign("sweep", "me").await.unwrap();
     assert!(leadership.key().text().starts_with("elections/sweep/"));
     assert_eq!(connect(&cluster).watch_leader("sweep").next().await.unwrap().unwrap().value, "me");

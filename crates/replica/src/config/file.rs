@@ -14,8 +14,7 @@ use super::{
     initial::{InitialSettings, Values},
     number::{some_bytes, some_millis, values},
     section::{
-        Advertise, Cluster, Health, Limits, Listen, Log, LogFormat, Member, Metrics, Node, Raft,
-        Storage,
+        Advertise, Cluster, Health, Limits, Listen, Log, Member, Metrics, Node, Raft, Storage,
     },
     security::Security,
 };
@@ -33,13 +32,13 @@ pub(super) struct File {
     #[serde(default)]
     cluster: FileCluster,
     #[serde(default)]
-    pub(super) raft: FileRaft,
+    raft: Raft,
     #[serde(default)]
-    pub(super) limits: FileLimits,
+    limits: Limits,
     #[serde(default)]
     storage: Storage,
     #[serde(default)]
-    pub(super) log: FileLog,
+    log: Log,
     #[serde(default)]
     metrics: Metrics,
     #[serde(default, deserialize_with = "values")]
@@ -51,7 +50,7 @@ pub(super) struct File {
     #[serde(default)]
     health: FileHealth,
     #[serde(default)]
-    pub(super) security: Security,
+    security: Security,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -98,65 +97,6 @@ fn address<'de, D: Deserializer<'de>>(from: D) -> Result<Option<SocketAddr>, D::
     text.parse().map(Some).map_err(|_| D::Error::custom(rule()))
 }
 
-/// Defines the file form of a section: the fields of its released struct plus those added later.
-macro_rules! file_section {
-    ($file:ident for $section:ident { $($later:tt)* } millis: $($millis:ident),*;
-     bytes: $($bytes:ident: $size:ty),*; others: $($other:ident: $type:ty),*) => {
-        #[derive(Debug, Default, Deserialize)]
-        #[serde(deny_unknown_fields, default)]
-        pub(super) struct $file {
-            $($other: Option<$type>,)*
-            $(#[serde(deserialize_with = "some_bytes")] $bytes: Option<$size>,)*
-            $(#[serde(deserialize_with = "some_millis")] $millis: Option<u64>,)*
-            $($later)*
-        }
-
-        impl From<$file> for $section {
-            fn from(file: $file) -> Self {
-                let default = Self::default();
-                Self {
-                    $($millis: file.$millis.unwrap_or(default.$millis),)*
-                    $($bytes: file.$bytes.unwrap_or(default.$bytes),)*
-                    $($other: file.$other.unwrap_or(default.$other),)*
-                }
-            }
-        }
-    };
-}
-
-file_section! {
-    FileRaft for Raft {
-        #[serde(deserialize_with = "some_millis")]
-        pub(super) silence_ms_max: Option<u64>,
-    }
-    millis: heartbeat_ms, election_ms_min, election_ms_max, install_idle_ms_max;
-    bytes: payload_bytes_max: u64, batch_bytes_max: usize, checkpoint_bytes: u64;
-    others: payload_entries_max: u64, batch_commands_max: usize, checkpoint_entries: u64,
-        kept_entries: u64, purge_entries: u64
-}
-
-file_section! {
-    FileLimits for Limits {
-        #[serde(deserialize_with = "some_bytes")]
-        pub(super) etcd_write_bytes_max: Option<usize>,
-    }
-    millis: snapshot_idle_ms_max, deadline_ms_default, deadline_ms_max;
-    bytes: request_bytes_max: usize, response_bytes_max: usize;
-    others: proposals_max: usize,
-        watchers_max: usize, snapshots_max: usize, plans_max: usize, connection_streams_max: u32,
-        connections_max: usize
-}
-
-file_section! {
-    FileLog for Log {
-        #[serde(deserialize_with = "some_millis")]
-        pub(super) slow_request_ms: Option<u64>,
-    }
-    millis: ;
-    bytes: ;
-    others: filter: String, format: LogFormat
-}
-
 /// The `[health]` section, which mixes node-local fields with cluster settings.
 #[derive(Debug, Default, Deserialize)]
 struct FileHealth {
@@ -173,7 +113,7 @@ struct FileHealth {
 
 impl File {
     /// Returns the seed configuration, if any. Fails if the file has neither seeds nor an id.
-    pub(super) fn seeds(&self) -> Result<Option<Seeds>, ConfigError> {
+    fn seeds(&self) -> Result<Option<Seeds>, ConfigError> {
         let replace_voters_after_ms = self.cluster.replace_voters_after_ms;
         match (self.cluster.seeds.clone(), self.node.id, replace_voters_after_ms) {
             (Some(addresses), ..) => Ok(Some(Seeds { addresses, replace_voters_after_ms })),
@@ -188,27 +128,6 @@ impl File {
             }])),
             (None, Some(_), None) => Ok(None),
         }
-    }
-
-    pub(super) fn memory_bytes(&self) -> Option<u64> {
-        self.node.memory_bytes
-    }
-
-    pub(super) fn webhook_request(&self) -> RequestOptions {
-        self.health.webhook_request.clone()
-    }
-
-    pub(super) fn actions(&self) -> RecoveryActions {
-        self.health.actions.clone()
-    }
-
-    pub(super) fn etcd(&self) -> bool {
-        self.listen.etcd
-    }
-
-    /// Returns the HTTP access options from `[listen]`.
-    pub(super) fn http(&self) -> Http {
-        Http { data: self.listen.http_data, names: self.listen.http_names.clone() }
     }
 }
 
@@ -229,16 +148,27 @@ pub(super) fn parse(text: &str) -> Result<File, ConfigError> {
     })
 }
 
-impl From<File> for Config {
-    fn from(file: File) -> Self {
+impl TryFrom<File> for Config {
+    type Error = ConfigError;
+
+    fn try_from(file: File) -> Result<Self, ConfigError> {
+        let seeds = file.seeds()?;
         // With seeds there is no id yet, and the defaults are those of member 1.
         let like = file.node.id.unwrap_or(MemberId(1));
         let (listen, health) = (Listen::of(like), Health::default());
         let data_dir = file.node.data_dir.unwrap_or_else(|| format!("data/node{like}").into());
         let FileCluster { name, initial_members, join, .. } = file.cluster;
         let name = name.unwrap_or_else(|| Cluster::default().name);
-        Self {
-            node: Node { id: file.node.id.unwrap_or(MemberId(0)), data_dir },
+        Ok(Self {
+            node: Node {
+                id: file.node.id.unwrap_or(MemberId(0)),
+                data_dir,
+                memory_bytes: file.node.memory_bytes,
+            },
+            seeds,
+            security: file.security,
+            http: Http { data: file.listen.http_data, names: file.listen.http_names },
+            etcd: file.listen.etcd,
             listen: Listen {
                 client: file.listen.client.unwrap_or(listen.client),
                 peer: file.listen.peer.unwrap_or(listen.peer),
@@ -246,10 +176,10 @@ impl From<File> for Config {
             },
             advertise: file.advertise,
             cluster: Cluster { name, initial_members, join },
-            raft: file.raft.into(),
-            limits: file.limits.into(),
+            raft: file.raft,
+            limits: file.limits,
             storage: file.storage,
-            log: file.log.into(),
+            log: file.log,
             metrics: file.metrics,
             health: Health {
                 webhook_url: file.health.webhook_url.unwrap_or(health.webhook_url),
@@ -257,6 +187,8 @@ impl From<File> for Config {
                     .health
                     .webhook_timeout_ms
                     .unwrap_or(health.webhook_timeout_ms),
+                webhook_request: file.health.webhook_request,
+                actions: file.health.actions,
             },
             settings: InitialSettings {
                 partitions: file.partitions,
@@ -264,6 +196,6 @@ impl From<File> for Config {
                 connections: file.connections,
                 health: file.health.settings,
             },
-        }
+        })
     }
 }

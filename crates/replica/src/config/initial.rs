@@ -9,9 +9,9 @@
 use std::collections::BTreeMap;
 
 use quorate_core::{
-    Command, Key, KeyRange, Name, Operation, Precondition, Record, SETTINGS, Test, Transaction,
+    Command, Key, KeyRange, Name, Operation, Precondition, Record, SETTINGS, Settings, Test,
+    Transaction,
     cluster::setting::{SettingDefinition, definition, section_of},
-    internal::SettingTable,
 };
 use serde::Deserialize;
 
@@ -114,7 +114,7 @@ impl InitialSettings {
 
     /// Returns the settings whose effective value differs from the file's, as (name, file value,
     /// effective value).
-    pub(crate) fn differing(&self, settings: &SettingTable) -> Vec<(String, u64, u64)> {
+    pub(crate) fn differing(&self, settings: &Settings) -> Vec<(String, u64, u64)> {
         let differs = |(_, name, value): (&str, &str, u64)| {
             let in_force = settings.get(&Name::new(name).ok()?)?;
             (in_force != value).then(|| (name.to_owned(), value, in_force))
@@ -142,9 +142,7 @@ pub fn default_settings_command() -> Option<Command> {
 
 #[cfg(test)]
 mod tests {
-    use quorate_core::{
-        ClusterId, Identity, RestoreEpoch, Revision, Stamp, State, apply, internal::setting_table,
-    };
+    use quorate_core::{ClusterId, Identity, RestoreEpoch, Revision, Stamp, State, apply};
 
     use super::*;
 
@@ -206,11 +204,11 @@ mod tests {
             "[health]\nhealth_interval_ms = 700\n[partitions]\nworkers_max = 7\n\
                              balance_enabled = 1",
         );
-        assert_eq!(initial.differing(setting_table(&state)).len(), 2);
+        assert_eq!(initial.differing(state.settings()).len(), 2);
         let command = initial.command().unwrap();
         apply(&mut state, Stamp::at(1), &command).outcome.result.unwrap();
         assert_eq!(state.revision(), Revision(1));
-        let settings = setting_table(&state);
+        let settings = state.settings();
         assert_eq!((settings.health_interval_ms, settings.workers_max), (700, 7));
         assert_eq!(state.len(), 2, "a default is not written");
         assert_eq!(initial.differing(settings), []);

@@ -9,6 +9,7 @@
 
 mod actions;
 mod environment;
+mod etcd;
 mod file;
 mod home;
 mod http;
@@ -19,7 +20,6 @@ mod reserved;
 mod section;
 mod security;
 mod seeds;
-mod server;
 mod timing;
 mod validate;
 
@@ -28,9 +28,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use quorate_core::{MemberId, base::text_file};
+use quorate_core::{MemberId, Name, base::text_file};
 
 pub use actions::{RecoveryAction, RecoveryActions};
+pub use etcd::EtcdLimits;
 pub use http::Http;
 pub use initial::{InitialSettings, default_settings_command};
 pub use listeners::Listeners;
@@ -41,8 +42,6 @@ pub use section::{
 };
 pub use security::{NameSource, Security, SecurityMode, open_certificates};
 pub use seeds::Seeds;
-pub use server::EtcdLimits;
-pub use server::{ServerConfig, ServerConfigExt};
 pub use validate::Problem;
 pub(crate) use validate::is_address;
 
@@ -53,10 +52,18 @@ pub struct Config {
     pub node: Node,
     /// Listen addresses.
     pub listen: Listen,
+    /// `listen.http_data` and `listen.http_names`: access to the web UI and the HTTP API.
+    pub http: Http,
+    /// `listen.etcd`: whether the client address also serves etcd's v3 API. Needs the cargo feature `etcd`.
+    pub etcd: bool,
     /// Advertised addresses, if they differ from those in the member list.
     pub advertise: Advertise,
     /// Cluster name and initial membership.
     pub cluster: Cluster,
+    /// `cluster.seeds`: automatic membership. With it, `node.id` is 0 and the cluster assigns the id.
+    pub seeds: Option<Seeds>,
+    /// TLS and authentication.
+    pub security: Security,
     /// Raft timing, batching and checkpoints.
     pub raft: Raft,
     /// Limits on client requests.
@@ -65,7 +72,7 @@ pub struct Config {
     pub storage: Storage,
     /// Log filter and format.
     pub log: Log,
-    /// The alert webhook.
+    /// The alert webhook and recovery actions.
     pub health: Health,
     /// Cardinality limits for metrics.
     pub metrics: Metrics,
@@ -107,7 +114,11 @@ impl Config {
     #[must_use]
     pub fn new(id: MemberId, data_dir: impl Into<PathBuf>, cluster: Cluster) -> Self {
         Self {
-            node: Node { id, data_dir: data_dir.into() },
+            node: Node { id, data_dir: data_dir.into(), memory_bytes: None },
+            http: Http::default(),
+            etcd: false,
+            seeds: None,
+            security: Security::default(),
             listen: Listen::of(id),
             advertise: Advertise::default(),
             cluster,
@@ -118,6 +129,17 @@ impl Config {
             health: Health::default(),
             metrics: Metrics::default(),
             settings: InitialSettings::default(),
+        }
+    }
+
+    /// Creates a default configuration for a coordinator that founds, joins or rejoins the cluster at
+    /// these [`Seeds`]. It listens on the default addresses of member 1.
+    #[must_use]
+    pub fn seeded(name: Name, data_dir: impl Into<PathBuf>, seeds: Vec<String>) -> Self {
+        Self {
+            listen: Listen::of(MemberId(1)),
+            seeds: Some(Seeds { addresses: seeds, replace_voters_after_ms: None }),
+            ..Self::new(MemberId(0), data_dir, Cluster { name, ..Cluster::default() })
         }
     }
 
@@ -158,7 +180,16 @@ impl Config {
         text: &str,
         variables: impl IntoIterator<Item = (String, String)>,
     ) -> Result<Self, ConfigError> {
-        Self::alone(ServerConfig::from_toml_with(text, variables)?)
+        let variables: Vec<_> = variables.into_iter().collect();
+        let home = variables.iter().find(|(name, _)| name == "HOME").map(|(_, home)| home.clone());
+        let mut config =
+            Self::try_from(environment::overlay(file::parse(text)?, text, variables)?)?;
+
+        config.security = config.security.expand_home(home.as_deref())?;
+        config.node.data_dir =
+            home::expand("node.data_dir", &config.node.data_dir, home.as_deref())?;
+        config.validate()?;
+        Ok(config)
     }
 
     /// Reads a file, applies overrides from the process environment, and validates the result.
@@ -166,46 +197,7 @@ impl Config {
     /// # Errors
     /// Fails with a [`ConfigError`] if the file is unreadable or the configuration is invalid.
     pub fn load(path: &Path) -> Result<Self, ConfigError> {
-        Self::alone(ServerConfig::load(path)?)
-    }
-
-    /// Extracts the plain configuration. Rejects a file that sets options only a [`ServerConfig`]
-    /// holds: security, seeds, a shorter `raft.silence_ms_max`, webhook options, a memory budget,
-    /// etcd's API.
-    fn alone(read: ServerConfig) -> Result<Self, ConfigError> {
-        let mut check = validate::Check::default();
-        if let Some(mode) = read.security.mode {
-            let rule = "plain in a program without TLS support: it should read a ServerConfig";
-            check.require(
-                mode == SecurityMode::Plain,
-                "security.mode",
-                rule,
-                format!("{mode:?}").to_lowercase(),
-            );
-        }
-        if let Some(silence_ms) = read.silence_ms_max {
-            let rule = "raft.election_ms_min in a program that supports no other value: it should \
-                        read a ServerConfig";
-            check.require(
-                silence_ms == read.config.raft.election_ms_min,
-                "raft.silence_ms_max",
-                rule,
-                silence_ms,
-            );
-        }
-        let rule = "absent for a program that reads a Config: it should read a ServerConfig";
-        check.require(read.seeds.is_none(), "cluster.seeds", rule, "[...]");
-        check.require(!read.etcd, "listen.etcd", rule, true);
-        let memory_bytes = read.memory_bytes.unwrap_or(0);
-        check.require(read.memory_bytes.is_none(), "node.memory_bytes", rule, memory_bytes);
-        let is_absent = read.webhook_request == quorate_http::RequestOptions::default();
-        check.require(is_absent, "health.webhook_request", rule, "{ ... }");
-        check.require(read.health_actions.is_empty(), "health.actions", rule, "{ ... }");
-        if check.problems.is_empty() {
-            Ok(read.config)
-        } else {
-            Err(ConfigError::Invalid(check.problems))
-        }
+        Self::from_toml_with(&text_of(path)?, environment::variables()?)
     }
 
     /// Overrides the data directory, as the command-line flag does. Expands a leading `~/`, which a
@@ -224,7 +216,7 @@ impl Config {
     /// # Errors
     /// Fails with [`ConfigError::Invalid`], which lists every violated rule.
     pub fn validate(&self) -> Result<(), ConfigError> {
-        let problems = validate::problems(self, None);
+        let problems = validate::problems(self);
         if problems.is_empty() { Ok(()) } else { Err(ConfigError::Invalid(problems)) }
     }
 

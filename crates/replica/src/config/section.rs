@@ -8,9 +8,13 @@ use std::{
 };
 
 use quorate_core::{MemberId, Name};
+use quorate_http::RequestOptions;
 use serde::Deserialize;
 
-use super::number::{bytes, millis};
+use super::{
+    RecoveryActions,
+    number::{bytes, millis, some_bytes, some_millis},
+};
 
 /// `[node]`: member id and data directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,6 +24,9 @@ pub struct Node {
     /// Directory for the log, checkpoints (Raft snapshots) and durability record. Each node needs
     /// its own.
     pub data_dir: PathBuf,
+    /// The memory that this coordinator may use, if that is less than the limit of its process. The
+    /// default store quota follows the smallest member's.
+    pub memory_bytes: Option<u64>,
 }
 
 /// `[listen]`: listen addresses.
@@ -124,13 +131,17 @@ pub struct Raft {
     #[serde(deserialize_with = "millis")]
     pub heartbeat_ms: u64,
     /// The shortest election timeout, milliseconds, and the default of
-    /// [`silence_ms_max`](super::ServerConfig::silence_ms_max). At least three heartbeats.
+    /// [`silence_ms_max`](Self::silence_ms_max). At least three heartbeats.
     #[serde(deserialize_with = "millis")]
     pub election_ms_min: u64,
     /// The longest election timeout, in milliseconds. Each timeout is drawn at random between the
     /// minimum and this.
     #[serde(deserialize_with = "millis")]
     pub election_ms_max: u64,
+    /// How long followers wait without hearing from the leader before they request votes, in
+    /// milliseconds. Ranges from three heartbeats to `election_ms_min`, which is the default.
+    #[serde(deserialize_with = "some_millis")]
+    pub silence_ms_max: Option<u64>,
     /// Maximum number of log entries in one replication message.
     pub payload_entries_max: u64,
     /// Maximum bytes in one replication message. A larger entry is sent on its own.
@@ -161,6 +172,7 @@ impl Default for Raft {
             heartbeat_ms: 150,
             election_ms_min: 600,
             election_ms_max: 1_200,
+            silence_ms_max: None,
             payload_entries_max: 512,
             payload_bytes_max: 2 << 20,
             batch_commands_max: 512,
@@ -183,6 +195,9 @@ pub struct Limits {
     /// large.
     #[serde(deserialize_with = "bytes")]
     pub request_bytes_max: usize,
+    /// The largest write through etcd's API, at most `request_bytes_max`. Default: 1.5 MiB, as in etcd.
+    #[serde(deserialize_with = "some_bytes")]
+    pub etcd_write_bytes_max: Option<usize>,
     /// Maximum size of a paginated response in bytes, including framing. `more` is set when records
     /// are left out. A larger record is returned on its own.
     #[serde(deserialize_with = "bytes")]
@@ -219,6 +234,7 @@ impl Default for Limits {
     fn default() -> Self {
         Self {
             request_bytes_max: 4 << 20,
+            etcd_write_bytes_max: None,
             response_bytes_max: 4 << 20,
             proposals_max: 8_192,
             watchers_max: 20_000,
@@ -260,11 +276,14 @@ pub struct Log {
     pub filter: String,
     /// Format of log lines.
     pub format: LogFormat,
+    /// Requests that take longer are logged, in milliseconds. 0: none is. Default: 100.
+    #[serde(deserialize_with = "some_millis")]
+    pub slow_request_ms: Option<u64>,
 }
 
 impl Default for Log {
     fn default() -> Self {
-        Self { filter: "info".into(), format: LogFormat::Text }
+        Self { filter: "info".into(), format: LogFormat::Text, slow_request_ms: None }
     }
 }
 
@@ -277,6 +296,10 @@ pub struct Health {
     pub webhook_url: String,
     /// Timeout of one delivery attempt, in milliseconds.
     pub webhook_timeout_ms: u64,
+    /// Headers, credentials and retry policy of the webhook.
+    pub webhook_request: RequestOptions,
+    /// What this coordinator does when it raises an alert, by the name of the check.
+    pub actions: RecoveryActions,
 }
 
 impl std::fmt::Debug for Health {
@@ -284,13 +307,20 @@ impl std::fmt::Debug for Health {
         f.debug_struct("Health")
             .field("webhook_url", &quorate_http::redact_url(&self.webhook_url))
             .field("webhook_timeout_ms", &self.webhook_timeout_ms)
+            .field("webhook_request", &self.webhook_request)
+            .field("actions", &self.actions)
             .finish()
     }
 }
 
 impl Default for Health {
     fn default() -> Self {
-        Self { webhook_url: String::new(), webhook_timeout_ms: 2_000 }
+        Self {
+            webhook_url: String::new(),
+            webhook_timeout_ms: 2_000,
+            webhook_request: RequestOptions::default(),
+            actions: RecoveryActions::new(),
+        }
     }
 }
 

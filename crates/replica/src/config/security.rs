@@ -9,7 +9,7 @@ use quorate_tls::{
 };
 use serde::Deserialize;
 
-use super::{ConfigError, ServerConfig, home, validate::Check};
+use super::{Config, ConfigError, home, validate::Check};
 
 /// `[security]`: TLS and authentication. Without this section, all connections are plaintext.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
@@ -138,9 +138,7 @@ impl Security {
 
 /// Loads the certificate files and checks that a cluster can form with them. Also returns
 /// warnings. Returns `None` without TLS. Does blocking I/O.
-pub fn open_certificates(
-    server: &ServerConfig,
-) -> Result<Option<(Members, Vec<String>)>, TlsError> {
+pub fn open_certificates(server: &Config) -> Result<Option<(Members, Vec<String>)>, TlsError> {
     let Some(files) = server.security.files() else { return Ok(None) };
     let names = (&server.security.members[..], server.security.naming());
     let members = Members::open(files, names, server.has_peers())?;
@@ -148,7 +146,7 @@ pub fn open_certificates(
     if let Err(error) = members.accepts(&members) {
         warnings.push(format!("no second coordinator can join this one: {error}"));
     }
-    if let Some(address) = server.config.own_address().client
+    if let Some(address) = server.own_address().client
         && let Some((host, _)) = address.rsplit_once(':')
         && !members.is_valid_for(host)
     {
@@ -159,11 +157,11 @@ pub fn open_certificates(
     Ok(Some((members, warnings)))
 }
 
-impl ServerConfig {
+impl Config {
     fn has_peers(&self) -> bool {
-        let (cluster, me) = (&self.config.cluster, self.config.node.id);
+        let (cluster, me) = (&self.cluster, self.node.id);
         let mut seeds = self.seeds.iter().flat_map(|seeds| &seeds.addresses);
-        seeds.any(|seed| *seed != self.config.peer_address())
+        seeds.any(|seed| *seed != self.peer_address())
             || cluster.peers().iter().any(|(id, _)| *id != Some(me))
     }
 }

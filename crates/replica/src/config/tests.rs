@@ -100,14 +100,14 @@ fn commented_examples_are_valid_and_defaults() {
 fn seeds_replace_the_id_and_come_from_the_file_or_a_variable() {
     let read = |text: &str, seeds: Option<&str>| {
         let variable = seeds.map(|seeds| ("QUORATE_CLUSTER_SEEDS".to_owned(), seeds.to_owned()));
-        ServerConfig::from_toml_with(text, variable).map_err(|error| error.to_string())
+        Config::from_toml_with(text, variable).map_err(|error| error.to_string())
     };
     let (text, uncommented) = shipped("seeds.toml");
     assert_eq!(read(&text, None).unwrap().seeds.unwrap().replace_voters_after_ms, None);
     let seeds = read(&uncommented, Some("b:1, a:1,b:1")).unwrap().seeds.unwrap();
     assert_eq!(seeds.distinct(), ["a:1", "b:1"]);
     assert_eq!(seeds.replace_voters_after_ms, Some(300_000));
-    let seeded = ServerConfig::seeded(Cluster::default().name, "data/node1", vec!["a:1".into()]);
+    let seeded = Config::seeded(Cluster::default().name, "data/node1", vec!["a:1".into()]);
     assert_eq!(read("", Some("a:1")).unwrap(), seeded);
 
     let ten: Vec<_> = (1..=10).map(|port| format!("a:{port}")).collect();
@@ -126,15 +126,14 @@ fn seeds_replace_the_id_and_come_from_the_file_or_a_variable() {
         let error = read(text, seeds).unwrap_err();
         assert!(error.contains(says), "{error}");
     }
-    assert!(Config::from_toml(&text).unwrap_err().to_string().contains("ServerConfig"));
 }
 
 #[test]
 fn the_silence_of_a_leader_is_read_and_checked() {
     let (text, _) = shipped("node1.toml");
     let set = |value: &str| [("QUORATE_RAFT_SILENCE_MS_MAX".to_owned(), value.to_owned())];
-    let read = |value| ServerConfig::from_toml_with(&text, set(value));
-    assert_eq!(read("450ms").unwrap().silence_ms_max, Some(450));
+    let read = |value| Config::from_toml_with(&text, set(value));
+    assert_eq!(read("450ms").unwrap().raft.silence_ms_max, Some(450));
     let rule = "from 3 x raft.heartbeat_ms = 450 to raft.election_ms_min = 600";
     for value in ["449", "601"] {
         assert_eq!(
@@ -142,20 +141,16 @@ fn the_silence_of_a_leader_is_read_and_checked() {
             format!("raft.silence_ms_max = {value}: must be {rule}")
         );
     }
-    let unknown = Config::from_toml_with(&text, set("500")).unwrap_err().to_string();
-    assert!(unknown.ends_with("it should read a ServerConfig"), "{unknown}");
 }
 
 #[test]
 fn the_largest_etcd_write_fits_into_a_request() {
     let (text, _) = shipped("node1.toml");
     let set = |value: &str| [("QUORATE_LIMITS_ETCD_WRITE_BYTES_MAX".to_owned(), value.to_owned())];
-    let read = |value| ServerConfig::from_toml_with(&text, set(value));
-    assert_eq!(read("4194304").unwrap().etcd_write_bytes_max, Some(4 << 20));
+    let read = |value| Config::from_toml_with(&text, set(value));
+    assert_eq!(read("4194304").unwrap().limits.etcd_write_bytes_max, Some(4 << 20));
     let error = read("4194305").unwrap_err().to_string();
     assert!(error.ends_with("to limits.request_bytes_max, which is 4194304"), "{error}");
-    let on = [("QUORATE_LISTEN_ETCD".to_owned(), "true".to_owned())];
-    assert!(Config::from_toml_with(&text, on).unwrap_err().to_string().contains("listen.etcd"));
 }
 
 fn is_field(name: &str) -> bool {
@@ -289,7 +284,7 @@ fn webhook_options_are_checked_and_never_shown() {
         let url = "webhook_url = 'http://a/secret'";
         format!("{MINIMAL}[health]\n{url}\n[health.webhook_request]\n{options}\n")
     };
-    let read = |options| ServerConfig::from_toml_with(&text(options), []);
+    let read = |options| Config::from_toml_with(&text(options), []);
     assert!(!format!("{:?}", read("password = 'secret'").unwrap()).contains("secret"));
     for (options, why) in
         [("pasword = 'secret'", "pasword"), ("password.file = '/absent'", "/absent")]
@@ -309,7 +304,8 @@ fn a_webhook_stands_beside_the_settings_of_its_section() {
         ("QUORATE_HEALTH_WEBHOOK_TIMEOUT_MS", "300"),
     ]);
     let config = Config::from_toml_with(&text, variables).unwrap();
-    let expected = Health { webhook_url: "http://b:2/x".into(), webhook_timeout_ms: 300 };
+    let expected =
+        Health { webhook_url: "http://b:2/x".into(), webhook_timeout_ms: 300, ..Health::default() };
     assert_eq!(config.health, expected);
     assert_eq!(config.settings.health, [("health_interval_ms".to_owned(), 700)].into());
     assert_eq!(Config::from_toml(&text).unwrap().health.webhook_url, "http://a:1");

@@ -33,10 +33,9 @@ impl Raft {
         self.election_ms_min.saturating_sub(1)
     }
 
-    /// Returns how long followers wait for the leader before they request votes, unless
-    /// `raft.silence_ms_max` is set.
+    /// Returns how long followers wait for the leader before they request votes.
     pub(crate) fn silence_max(&self) -> Duration {
-        Duration::from_millis(self.election_ms_min)
+        Duration::from_millis(self.silence_ms_max.unwrap_or(self.election_ms_min))
     }
 
     /// Returns how long a leader may go without hearing from a quorum, or a follower from its

@@ -2,9 +2,9 @@
 
 use std::{collections::BTreeSet, fmt, ops::RangeInclusive};
 
-use quorate_http::{Endpoint, RequestOptions, redact_url};
+use quorate_http::{Endpoint, redact_url};
 
-use super::{Config, Seeds, section::Member};
+use super::{Config, section::Member};
 
 /// A field that violates a validation rule.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,25 +29,34 @@ pub(super) fn list(problems: &[Problem]) -> String {
 }
 
 /// Returns all problems of a configuration, in field order.
-pub(super) fn problems(config: &Config, seeds: Option<&Seeds>) -> Vec<Problem> {
+pub(super) fn problems(config: &Config) -> Vec<Problem> {
     let mut check = Check::default();
     let has_id = config.node.id.get() > 0;
-    check.require(has_id || seeds.is_some(), "node.id", "at least 1", config.node.id);
+    check.require(has_id || config.seeds.is_some(), "node.id", "at least 1", config.node.id);
     let data_dir = &config.node.data_dir;
     let named = !data_dir.as_os_str().is_empty();
     check.require(named, "node.data_dir", "a directory", format!("{:?}", data_dir.display()));
+    if let Some(bytes) = config.node.memory_bytes {
+        check.within("node.memory_bytes", bytes, 64 << 20..=1 << 50);
+    }
+    let is_built = cfg!(feature = "etcd") || !config.etcd;
+    check.require(is_built, "listen.etcd", "needs a build with the cargo feature `etcd`", true);
     advertise(config, &mut check);
-    match seeds {
+    match &config.seeds {
         Some(seeds) => seeds.check(config, &mut check),
         None => members(config, &mut check),
     }
     raft(config, &mut check);
+    silence(config, &mut check);
     limits(config, &mut check);
     storage(config, &mut check);
     check.require(!config.log.filter.is_empty(), "log.filter", "a filter such as info", "\"\"");
     health(config, &mut check);
+    webhook_request(config, &mut check);
+    super::actions::validate(&config.health.actions, &mut check);
     metrics(config, &mut check);
     check.problems.extend(config.settings.problems());
+    config.security.check(&mut check);
     check.problems
 }
 
@@ -182,7 +191,8 @@ fn raft(config: &Config, check: &mut Check) {
     check.within("raft.install_idle_ms_max", raft.install_idle_ms_max, 100..=600_000);
 }
 
-pub(super) fn silence(config: &Config, silence_ms: u64, check: &mut Check) {
+fn silence(config: &Config, check: &mut Check) {
+    let Some(silence_ms) = config.raft.silence_ms_max else { return };
     let (least, most) = (config.raft.heartbeat_ms.saturating_mul(3), config.raft.election_ms_min);
     let rule = format!("from 3 x raft.heartbeat_ms = {least} to raft.election_ms_min = {most}");
     check.require((least..=most).contains(&silence_ms), "raft.silence_ms_max", rule, silence_ms);
@@ -192,6 +202,12 @@ fn limits(config: &Config, check: &mut Check) {
     let limits = &config.limits;
     let bytes = 1 << 10..=64 << 20;
     check.within("limits.request_bytes_max", wide(limits.request_bytes_max), bytes.clone());
+    if let Some(write_bytes) = limits.etcd_write_bytes_max {
+        let most = limits.request_bytes_max;
+        let rule = format!("from 1024 to limits.request_bytes_max, which is {most}");
+        let fits = (1 << 10..=most).contains(&write_bytes);
+        check.require(fits, "limits.etcd_write_bytes_max", rule, write_bytes);
+    }
     check.within("limits.response_bytes_max", wide(limits.response_bytes_max), bytes);
     check.within("limits.proposals_max", wide(limits.proposals_max), 1..=1_000_000);
     check.within("limits.watchers_max", wide(limits.watchers_max), 0..=1_000_000);
@@ -221,10 +237,11 @@ fn health(config: &Config, check: &mut Check) {
 }
 
 /// Reads the secrets and the CA file, so that a mistake shows at startup rather than with the first alert.
-pub(super) fn webhook_request(config: &Config, options: &RequestOptions, check: &mut Check) {
+fn webhook_request(config: &Config, check: &mut Check) {
     let url = &config.health.webhook_url;
     if is_webhook(url)
-        && let Err(error) = Endpoint::new(url, options.clone(), std::time::Duration::ZERO)
+        && let Err(error) =
+            Endpoint::new(url, config.health.webhook_request.clone(), std::time::Duration::ZERO)
     {
         check.require(false, "health.webhook_request", format!("usable: {error}"), "{ ... }");
     }

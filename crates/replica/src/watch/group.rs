@@ -18,11 +18,8 @@ use parking_lot::{Mutex, MutexGuard};
 use prometheus::IntCounter;
 use prost::Message as _;
 use quorate_core::{
-    MemberId, Revision,
-    internal::{
-        KINDS,
-        watch::{Candidates, Topic},
-    },
+    Kind, MemberId, Revision,
+    internal::watch::{Candidates, Topic},
 };
 use quorate_proto::v1;
 use quorate_storage::View;
@@ -204,7 +201,7 @@ impl Drop for GroupHandle {
 fn name(stream_filter: &StreamFilter) -> Vec<u8> {
     let selection = &stream_filter.selection;
     let mut name = v1::WatchFilter::from(selection.filter().clone()).encode_to_vec();
-    name.extend(KINDS.map(|kind| u8::from(selection.related().contains(&kind))));
+    name.extend(Kind::ALL.map(|kind| u8::from(selection.related().contains(&kind))));
     name.push(stream_filter.with_previous.into());
     name.extend(stream_filter.event_bytes_max.to_be_bytes());
     let viewer = selection.viewer().map_or("", |viewer| viewer.as_str());

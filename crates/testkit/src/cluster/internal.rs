@@ -8,7 +8,7 @@ use quorate_client::Client;
 use quorate_core::{Level, MemberId, Name};
 use quorate_node::{
     Node, StartError,
-    config::{Cluster, Member, ServerConfig},
+    config::{Cluster, Config, Member},
     health::{Checks, Findings, HealthCheck, HealthContext},
 };
 use quorate_replica::outcome::Freshness;
@@ -41,7 +41,7 @@ impl SimCluster {
     /// Like [`SimCluster::serving`], with another configuration. Say why where you call it.
     pub async fn serving_with(
         members: u64,
-        change: impl Fn(&mut ServerConfig) + Send + Sync + 'static,
+        change: impl Fn(&mut Config) + Send + Sync + 'static,
     ) -> Self {
         let options = SimOptions { members, seed: simulated::seed(), ..SimOptions::default() };
         let started = Self::start_checked(Level::NEWEST, options, change).await;
@@ -54,7 +54,7 @@ impl SimCluster {
     pub(crate) async fn start_checked(
         level: Level,
         options: SimOptions,
-        change: impl Fn(&mut ServerConfig) + Send + Sync + 'static,
+        change: impl Fn(&mut Config) + Send + Sync + 'static,
     ) -> Result<Self, StartError> {
         let checks = Checks::builtin("/".as_ref()).with(UnlimitedDisk);
         Self::launch(level, SimOptions { checks, ..options }, Arc::new(change)).await
@@ -80,7 +80,7 @@ impl SimCluster {
     }
 
     /// What a member starts with from now on.
-    pub fn config_mut(&mut self, id: u64) -> &mut ServerConfig {
+    pub fn config_mut(&mut self, id: u64) -> &mut Config {
         &mut self.members.get_mut(&MemberId(id)).expect("a member").server
     }
 

@@ -13,11 +13,10 @@ use quorate_grpc::{
 };
 use quorate_node::{
     Environment, Node, Replica, StartError,
-    config::{Limits, Member, ServerConfig},
+    config::{Config, Limits, Member},
     health::Checks,
     internal,
 };
-use quorate_plan;
 use quorate_platform::task::Process;
 use quorate_storage::{Executor, MemoryDisk, SimulatedBarrier};
 use tokio_util::{
@@ -36,7 +35,7 @@ const PEER_PORTS: u64 = 7_200;
 
 /// What outlasts a member's crashes.
 pub(super) struct SimMember {
-    pub(super) server: ServerConfig,
+    pub(super) server: Config,
     /// The level that it knows from its next start on.
     pub(super) level: Level,
     checks: Checks,
@@ -76,7 +75,7 @@ fn port(address: &str) -> Option<u64> {
 }
 
 impl SimMember {
-    pub(super) fn new(server: ServerConfig, level: Level, options: &SimOptions) -> Self {
+    pub(super) fn new(server: Config, level: Level, options: &SimOptions) -> Self {
         let (barrier, checks) = (SimulatedBarrier::default(), options.checks.clone());
         barrier.set(options.barrier);
         let (disk, clock) = (MemoryDisk::new(), SimClock::new());
@@ -89,22 +88,23 @@ impl SimMember {
         network: &SimNetwork,
     ) -> Result<BoxFuture<'static, Result<Running, StartError>>, StartError> {
         let (server, network) = (self.server.clone(), network.clone());
-        let (id, disk) = (server.config.node.id, LifeDisk::new(Arc::new(self.disk.clone())));
+        let (id, disk) = (server.node.id, LifeDisk::new(Arc::new(self.disk.clone())));
         let environment = Environment {
+            security: Default::default(),
             disk: Arc::new(disk.clone()),
             executor: Executor::Tasks,
             simulated_barrier: self.barrier.clone(),
             transport: network.begin_life(id),
             clock: Arc::new(self.clock.clone()),
             draw_cluster_id: || 0x5EED,
-            strategies: plan::Strategies::builtin(),
+            strategies: quorate_plan::Strategies::builtin(),
             checks: self.checks.clone(),
         };
-        let (process, config) = (network.process(id), server.config.clone());
+        let (process, config) = (network.process(id), server);
         let replica = process.enter(|| Replica::open_at(self.level, config, environment))?;
         network.serve(id, replica.peer());
         let joining = process.clone().run(async move {
-            let node = internal::serve_unbound(replica, server).await?;
+            let node = internal::serve_unbound(replica).await?;
             network.serve_clients(id, internal::routes(&node));
             Ok(Running { node, disk, process, watches: OnceLock::new() })
         });

@@ -30,7 +30,7 @@ async fn assert_lock_survives(fsyncs_ms: &[u32]) {
     // The timeout of the real transport, which outlasts a disk test.
     cluster.network().set_conditions(Conditions { call_max: 1_200 * MS, ..Conditions::default() });
     let session = cluster.client().open_session(SessionOptions::new(10 * SECOND)).await.unwrap();
-    let lock = session.lock("job").await.unwrap();
+    let lock = session.lock_at("job").await.unwrap();
 
     let members: Vec<MemberId> = [leader].into_iter().chain(others).collect();
     for (id, fsync_ms) in members.iter().zip(fsyncs_ms) {

@@ -251,7 +251,7 @@ async fn a_slow_follower_costs_the_leader_a_bounded_log_and_catches_up_later() {
 async fn a_follower_needs_one_checkpoint_if_its_link_carries_the_writes() {
     // The default limits divided by 1,000, since the simulation would take minutes for 70,000 entries.
     let mut cluster = SimCluster::serving_with(3, |server| {
-        let raft = &mut server.config.raft;
+        let raft = &mut server.raft;
         raft.checkpoint_entries /= 1_000;
         raft.checkpoint_bytes /= 1_000;
         raft.kept_entries /= 1_000;

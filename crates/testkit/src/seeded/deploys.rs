@@ -210,7 +210,7 @@ impl Operator<'_> {
         let seeds = seeds.unwrap_or_else(|| self.fleet[..self.seeds].to_vec());
         let server = self.world.config(machine);
         server.seeds.as_mut().unwrap().addresses = seeds.into_iter().map(address).collect();
-        server.config.advertise.peer = Some(address(machine));
+        server.advertise.peer = Some(address(machine));
     }
 
     /// Schedules a fault for some steps. One lasts at a time.

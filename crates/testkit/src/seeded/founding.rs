@@ -222,8 +222,8 @@ fn mistakes_in_the_configuration_found_nothing_and_are_named() {
     type Mistake = fn(&mut World);
     let mistakes: [(Mistake, &str); 4] = [
         (|world| set_seeds(world, 3, &["m2:7201", "m3:7201"]), "the same list"),
-        (|world| world.config(3).config.cluster.name = Name::new("x").unwrap(), "name is \"x\""),
-        (|world| world.config(3).config.advertise.peer = Some(address(2)), "advertised address"),
+        (|world| world.config(3).cluster.name = Name::new("x").unwrap(), "name is \"x\""),
+        (|world| world.config(3).advertise.peer = Some(address(2)), "advertised address"),
         (
             |world| set_seeds(world, 1, &["m1:7201", "m1.b:7201", "m1.c:7201"]),
             "are the same coordinator",
@@ -265,7 +265,7 @@ fn wiped_seeds_wait_for_a_member_whose_probe_timed_out() {
         world.start(&[1, 2, 3, 4]);
         world.settle(&SEEDS, &[4]).await;
         world.wipe(&SEEDS);
-        let probe_cycle = world.config(4).config.raft.election_max() + SECOND * 2 / 5;
+        let probe_cycle = world.config(4).raft.election_max() + SECOND * 2 / 5;
         let next_probe = tokio::time::Instant::now() + probe_cycle;
         for seed in SEEDS {
             let hold = Hold { percent: 100, until: next_probe..=next_probe };

@@ -17,7 +17,7 @@ async fn found_alone(world: &mut World, machines: &[u64], seeds: &[u64]) {
     for &machine in machines {
         world.crash(&[machine]);
         world.set_seeds(machine, &[]);
-        world.config(machine).config.advertise.peer = Some(address(machine));
+        world.config(machine).advertise.peer = Some(address(machine));
         world.wipe(&[machine]);
         world.until("a cluster of one", |world| is_ready(world, machine)).await;
         world.set_seeds(machine, seeds);

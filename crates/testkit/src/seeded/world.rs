@@ -16,7 +16,7 @@ use quorate_control::coordinator::Coordinator;
 use quorate_core::{ClusterId, Key, MemberId, Name};
 use quorate_node::{
     Environment, StartError,
-    config::ServerConfig,
+    config::Config,
     health::Checks,
     internal::{self, Applicant},
 };
@@ -96,7 +96,7 @@ pub(super) enum Event {
 }
 
 struct Machine {
-    server: ServerConfig,
+    server: Config,
     /// With a serial number.
     disk: (u64, MemoryDisk),
     life: Option<Life>,
@@ -128,9 +128,9 @@ impl World {
         let machine = |number| {
             let mut addresses: Vec<_> = (1..=seeds).map(address).collect();
             addresses.sort_by_cached_key(|_| draw());
-            let mut server = ServerConfig::seeded(Name::new("shop").unwrap(), "/", addresses);
+            let mut server = Config::seeded(Name::new("shop").unwrap(), "/", addresses);
             // All listen on every interface: a seed must find itself in the list.
-            server.config.advertise.peer = (number > seeds).then(|| address(number));
+            server.advertise.peer = (number > seeds).then(|| address(number));
             (number, Machine { server, disk: (draw(), MemoryDisk::new()), life: None })
         };
         Self {
@@ -151,7 +151,7 @@ impl World {
     }
 
     /// The configuration of a machine's next start.
-    pub(super) fn config(&mut self, machine: u64) -> &mut ServerConfig {
+    pub(super) fn config(&mut self, machine: u64) -> &mut Config {
         &mut self.machines.get_mut(&machine).unwrap().server
     }
 
@@ -452,6 +452,7 @@ impl Machine {
         let simulated_barrier = SimulatedBarrier::default();
         simulated_barrier.set(Duration::from_millis(3));
         let environment = Environment {
+            security: Default::default(),
             disk: Arc::new(disk.clone()),
             executor: Executor::Tasks,
             simulated_barrier,
@@ -461,7 +462,7 @@ impl Machine {
             strategies: Strategies::builtin(),
             checks: Checks::none(),
         };
-        let (config, seeds) = (self.server.config.clone(), self.server.seeds.clone().unwrap());
+        let (config, seeds) = (self.server.clone(), self.server.seeds.clone().unwrap());
         let sockets = ("0.0.0.0:7201".parse().unwrap(), None);
         let applicant = Applicant::open(config, seeds, sockets, environment).unwrap();
         services.lock().insert(number, applicant.service());

@@ -26,7 +26,7 @@ use std::{
 use quorate_client::{Client, ClientConfig};
 use quorate_control::coordinator::Coordinator;
 use quorate_core::MemberId;
-use quorate_node::config::{Config, Member, ServerConfig};
+use quorate_node::config::{Config, Member};
 
 pub use error::TestClusterError;
 pub use service::TestService;
@@ -320,7 +320,7 @@ impl TestCluster {
         let mut starting = Vec::new();
         for id in ids {
             let place = self.place(*id)?;
-            let mut server = ServerConfig::from(self.config_at(place));
+            let mut server = self.config_at(place);
             server.security = place.security.clone();
             server.etcd = place.serves_etcd;
             let life = Life::begin(server, self.mode, self.links.of(*id));

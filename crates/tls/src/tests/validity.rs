@@ -26,7 +26,7 @@ pub(super) async fn serve(certificates: &Certificates) -> SocketAddr {
     let incoming =
         stream::unfold(listener, |listener| async { Some((listener.accept().await, listener)) });
     let acceptor = Acceptor::of_anybody(Mode::Tls, certificates.clone()).unwrap();
-    tokio::spawn(acceptor.monitored().accept_all(incoming, 16).for_each(|accepted| async {
+    tokio::spawn(acceptor.accept_all(incoming, 16).for_each(|accepted| async {
         let (mut from, mut to) = tokio::io::split(accepted.unwrap().0.stream);
         tokio::spawn(async move { tokio::io::copy(&mut from, &mut to).await });
     }));

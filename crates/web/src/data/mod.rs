@@ -25,14 +25,13 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use http_body_util::BodyExt as _;
-use quorate_core::Level;
 use quorate_grpc::{
     metrics::Shedding,
     rpc::response_memory::Share,
     service::call::{connection_limit::ConnectionContext, request_memory::Pool},
 };
 use quorate_json::messages::{Method, Methods, Part, from_query};
-use quorate_proto::{ConvertError, ErrorDetails, Reason, level};
+use quorate_proto::{ConvertError, ErrorDetails, Reason};
 use quorate_replica::vitals::Vitals;
 use serde_json::{Value, json};
 use std::sync::LazyLock;
@@ -151,8 +150,6 @@ impl Gateway {
         }
         let grpc = HeaderValue::from_static("application/grpc");
         request.headers_mut().insert(header::CONTENT_TYPE, grpc);
-        let known = HeaderValue::from(u32::from(Level::NEWEST.get()));
-        request.headers_mut().insert(level::HEADER, known);
         request.extensions_mut().insert(other);
         request.extensions_mut().insert(share);
         match self.services.clone().oneshot(request).await {

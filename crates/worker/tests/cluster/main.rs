@@ -38,7 +38,7 @@ use quorate_client::{Client, ClientConfig, SessionOptions, access::security::Sec
 use quorate_core::{MemberId, Name, NetworkSpec, PartitionPolicy, Process, ProcessEdge};
 use quorate_node::{
     Node,
-    config::{Config, Listeners, ServerConfig},
+    config::{Config, Listeners},
 };
 use quorate_worker::{Components, Worker, WorkerError, WorkerEvent, WorkerLimits, WorkerOptions};
 use tokio::{
@@ -102,15 +102,15 @@ impl Cluster {
         cluster
     }
 
-    async fn start_with(secure: impl FnOnce(&Pki, &mut ServerConfig) -> Security) -> Self {
+    async fn start_with(secure: impl FnOnce(&Pki, &mut Config) -> Security) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let pki = Pki::new(folder.path().to_owned());
         let listeners = Listeners::local().await.unwrap();
         let members = [listeners.member(MemberId(1)).unwrap()];
         let config = Config::local(MemberId(1), &members, folder.path().join("1"));
-        let mut server = ServerConfig::from(config);
+        let mut server = config;
         let security = secure(&pki, &mut server);
-        let node = Box::pin(Node::serve_on(server, listeners)).await.unwrap();
+        let node = Box::pin(Node::start_on(server, listeners)).await.unwrap();
         let config = ClientConfig::new([members[0].client.clone()]);
         // A longer timeout than the default, since tests share their cores.
         let client =

@@ -72,8 +72,8 @@ async fn invalid_input_names_the_field_and_changes_nothing() {
 async fn an_exceeded_limit_is_named_in_the_error() {
     // The errors must report the configured limits, not the defaults.
     let cluster = SimCluster::serving_with(3, |server| {
-        server.config.limits.request_bytes_max = 2 << 20;
-        server.config.limits.watchers_max = 3;
+        server.limits.request_bytes_max = 2 << 20;
+        server.limits.watchers_max = 3;
     })
     .await;
     let clients = Clients::of(&cluster, 1);
@@ -128,8 +128,7 @@ async fn an_exceeded_limit_is_named_in_the_error() {
 #[tokio::test(crate = "simulated")]
 async fn a_full_write_queue_refuses_with_a_retry_delay() {
     // Filling the default queue takes thousands of concurrent writes.
-    let cluster =
-        SimCluster::serving_with(3, |server| server.config.limits.proposals_max = 2).await;
+    let cluster = SimCluster::serving_with(3, |server| server.limits.proposals_max = 2).await;
     let clients = Clients::of(&cluster, 1);
     let writes = (0..200).map(async |number| clients.put(&format!("k{number}"), "v").await);
     let writes = futures::future::join_all(writes).await;
@@ -148,7 +147,7 @@ async fn a_full_write_queue_refuses_with_a_retry_delay() {
 async fn a_range_response_is_truncated_at_the_size_limit_and_says_so() {
     // The page must follow the configured limit.
     let cluster = SimCluster::serving_with(3, |server| {
-        server.config.limits.response_bytes_max = 100_000;
+        server.limits.response_bytes_max = 100_000;
     })
     .await;
     let clients = Clients::of(&cluster, 3);

@@ -9,8 +9,7 @@ use crate::{clients::Clients, common::metric};
 #[tokio::test(crate = "simulated")]
 async fn the_client_retries_shed_writes_and_each_is_applied_once() {
     // Filling the default queue takes thousands of concurrent writes.
-    let cluster =
-        SimCluster::serving_with(1, |server| server.config.limits.proposals_max = 8).await;
+    let cluster = SimCluster::serving_with(1, |server| server.limits.proposals_max = 8).await;
     let client = cluster.client();
     let first = client.put("counter", "first").await.unwrap().revision();
     try_join_all((0..40).map(|_| client.put("counter", "v").into_future())).await.unwrap();

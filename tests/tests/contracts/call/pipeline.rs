@@ -57,7 +57,7 @@ fn failure(answer: &Answer) -> &v1::PipelinedFailure {
 async fn pipelined_calls_get_the_same_responses_as_unary_calls() {
     // A low limit, so that most of the calls below wait for a slot.
     let cluster = SimCluster::serving_with(3, |server| {
-        server.config.limits.connection_streams_max = 4;
+        server.limits.connection_streams_max = 4;
     })
     .await;
     let clients = Clients::of(&cluster, 2);

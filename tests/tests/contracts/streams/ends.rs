@@ -244,9 +244,9 @@ async fn resume_tokens_of_another_cluster_or_restore_epoch_are_refused() {
 async fn a_watch_resumes_without_a_gap_after_a_checkpoint_install() {
     // By default, a member must lag by tens of thousands of entries to need a checkpoint.
     let mut cluster = SimCluster::serving_with(3, |server| {
-        server.config.raft.checkpoint_entries = 20;
-        server.config.raft.kept_entries = 5;
-        server.config.raft.purge_entries = 1;
+        server.raft.checkpoint_entries = 20;
+        server.raft.kept_entries = 5;
+        server.raft.purge_entries = 1;
     })
     .await;
     let writer = Clients::of(&cluster, 1);

@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use quorate_core::MemberId;
-use quorate_node::config::{Config, ServerConfig};
+use quorate_node::config::Config;
 use quorate_tests::{cluster::Cluster, command::finish};
 
 fn read(name: &str) -> Result<String> {
@@ -51,7 +51,7 @@ fn offline_commands_find_the_data_directory_of_the_unit() -> Result<()> {
     let unit = read("systemd/quorate.service")?;
     ensure!(!unit.contains("--data-dir") && !unit.contains("QUORATE_DATA_DIR"));
     ensure!(value(&unit, "#   install -D -m 644 ")?.starts_with("config/systemd/node.toml "));
-    let config = ServerConfig::from_toml_with(&read("systemd/node.toml")?, [])?.config;
+    let config = Config::from_toml_with(&read("systemd/node.toml")?, [])?;
     ensure!(config.node.data_dir == Path::new("/var/lib").join(value(&unit, "StateDirectory=")?));
     Ok(())
 }

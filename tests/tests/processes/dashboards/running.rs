@@ -11,7 +11,7 @@ use quorate_core::{
 };
 use quorate_node::{
     Node,
-    config::{Config, Listeners, Member, Security, SecurityMode, ServerConfig},
+    config::{Config, Listeners, Member, Security, SecurityMode},
 };
 use quorate_testkit::internal::{DEADLINE, soon};
 use quorate_tests::{
@@ -31,9 +31,9 @@ pub(crate) async fn scraped() -> Result<String> {
     let listeners = Listeners::local().await?;
     let member = listeners.member(MemberId(1))?;
     let config = Config::local(MemberId(1), std::slice::from_ref(&member), directory.path());
-    let mut server = ServerConfig::from(config);
+    let mut server = config;
     server.security = security(directory.path())?;
-    let node = Node::serve_on(server, listeners).await?;
+    let node = Node::start_on(server, listeners).await?;
     let happened = happen(&node).await;
     let of_worker = worker::scraped(&member.client).await;
     let second = tempfile::tempdir()?;

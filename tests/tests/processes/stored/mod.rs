@@ -50,7 +50,7 @@ impl Release {
         Self { commit: "69d5f38e", level: 9, recorded_ms: 1_798_622_880_000 },
         Self { commit: "1f49dc37", level: 10, recorded_ms: 1_798_795_182_000 },
         Self { commit: "e9359c09", level: 11, recorded_ms: 1_799_036_052_000 },
-        Self { commit: "9a7b2c49", level: 12, recorded_ms: 1799158265000 },
+        Self { commit: "9a7b2c49", level: 12, recorded_ms: 1_799_158_545_000 },
     ];
     /// The first release had no `worker run`.
     const WITH_WORKERS: &[Self] = Self::ALL.split_at(1).1;

@@ -53,7 +53,10 @@ const PLAIN: &str = "etcd/plain";
 fn a_seeded_data_directory_opens_whole() -> Result<()> {
     Release::each(Release::WITH_SEEDS, |release| {
         let stored = release.read(STORED)?;
-        answers::compare(&open(release).context(REMEDY)?, &stored)?;
+        let mut member = unpack(release)?;
+        // The receipts of the requests to the alarms expire.
+        member.start_at(release.recorded_ms).context(REMEDY)?;
+        answers::compare(&member, &stored)?;
         store::compare_state(&unpack(release)?.folder().join(DATA), &stored)
     })
 }

@@ -128,7 +128,7 @@ const LOST_SESSION_TTLS: u32 = 3;
 
 impl Client {
     /// Creates a worker's ownership loop, which registers the worker when the first event is
-    /// requested and then watches its partitions. See [`crate::ownership`].
+    /// requested and then watches its partitions. See [`crate::registry::ownership`].
     #[must_use]
     pub fn own_partitions(
         &self,

@@ -17,6 +17,7 @@ use crate::{
     call::in_flight::InFlight,
     client::Client,
     error::Error,
+    keys::value::IntoValue,
     sessions::session::Session,
     streams::watch::{Watch, WatchOptions},
 };
@@ -48,7 +49,7 @@ impl Session {
     /// use quorate_client::SessionOptions;
     ///
     /// let session = client.open_session(SessionOptions::default()).await?;
-    /// let leadership = session.campaign("elections/scheduler", "10.0.0.7:9000").await?;
+    /// let leadership = session.campaign_at("elections/scheduler", "10.0.0.7:9000").await?;
     /// println!("leading in epoch {}", leadership.epoch());
     /// println!("not any more: {:?}", leadership.lost().await);
     /// # Ok(())
@@ -57,7 +58,7 @@ impl Session {
     ///
     /// # Errors
     /// Fails if the session is lost while waiting, or a call fails.
-    pub async fn campaign(
+    pub async fn campaign_at(
         &self,
         election: &str,
         value: impl Into<Bytes>,
@@ -98,7 +99,7 @@ impl Leadership {
     ///
     /// # Errors
     /// Fails if the leadership is lost (`PRECONDITION_FAILED`) or the call fails.
-    pub async fn proclaim(&self, value: impl Into<Bytes>) -> Result<(), Error> {
+    pub async fn proclaim(&self, value: impl IntoValue) -> Result<(), Error> {
         let (session, key) = (self.0.session(), self.0.key());
         let transaction = session.client().transaction().when_exists(key);
         let done = transaction.put_bound(key, value, session).commit().await?;
@@ -119,13 +120,13 @@ impl Client {
     ///
     /// # Errors
     /// Fails if the cluster is unavailable.
-    pub async fn leader(&self, election: &str) -> Result<Option<Leader>, Error> {
+    pub async fn leader_at(&self, election: &str) -> Result<Option<Leader>, Error> {
         Ok(read_leader(self, election).await?.1)
     }
 
     /// Watches an election for leader changes.
     #[must_use]
-    pub fn watch_leader(&self, election: &str) -> LeaderWatch {
+    pub fn watch_leader_at(&self, election: &str) -> LeaderWatch {
         LeaderWatch {
             client: self.clone(),
             election: election.into(),
@@ -148,7 +149,7 @@ async fn read_leader(client: &Client, election: &str) -> Result<(Revision, Optio
     Ok((revision, leader))
 }
 
-/// A stream of leader changes. See [`Client::watch_leader`].
+/// A stream of leader changes. See [`Client::watch_leader_at`].
 #[derive(Debug)]
 pub struct LeaderWatch {
     client: Client,

@@ -15,24 +15,24 @@ use crate::{error::Error, sessions::session::Session};
 /// A held lock. Dropping it releases it in the background, if the runtime lives long enough. At the
 /// latest, it is released when its session ends.
 ///
-/// See [`crate::locks`] for what a lock protects, and when fencing is needed.
+/// See [`crate::sessions::locks`] for what a lock protects, and when fencing is needed.
 #[derive(Debug)]
 pub struct Lock(pub(super) HeldEntry);
 
 impl Session {
-    /// Acquires a lock, waiting for earlier requesters to release it. `name` is a key prefix, such
-    /// as `locks/backup`. Not reentrant: a second request from the same session waits for the
+    /// Acquires the lock whose keys are under `prefix`, such as `locks/backup`, and waits for earlier
+    /// requesters to release it. Not reentrant: a second request from the same session waits for the
     /// first.
     ///
-    /// The name is used as given. `quorate lock NAME`, Python and the `quorate` crate use the prefix
-    /// `lock/NAME`: pass that to share a lock with them.
+    /// The lock that `quorate lock NAME`, Python and the `quorate` crate call `NAME` has the prefix
+    /// `lock/NAME`.
     ///
     /// ```no_run
     /// # async fn example(client: quorate_client::Client) -> Result<(), Box<dyn std::error::Error>> {
     /// use quorate_client::SessionOptions;
     ///
     /// let session = client.open_session(SessionOptions::default()).await?;
-    /// let lock = session.lock("locks/backup").await?;
+    /// let lock = session.lock_at("locks/backup").await?;
     /// tokio::select! {
     ///     () = async { println!("working, as number {}", lock.epoch()) } => {}
     ///     gone = lock.lost() => println!("stopped: {gone:?}"),
@@ -44,8 +44,8 @@ impl Session {
     ///
     /// # Errors
     /// Fails if the session is lost while waiting, or a call fails.
-    pub async fn lock(&self, name: &str) -> Result<Lock, LockError> {
-        let entry = QueueEntry::take(self, name, Bytes::new(), Duration::MAX).await?;
+    pub async fn lock_at(&self, prefix: &str) -> Result<Lock, LockError> {
+        let entry = QueueEntry::take(self, prefix, Bytes::new(), Duration::MAX).await?;
         let revision = entry.wait_for_head().await?;
         Ok(Lock(entry.hold(revision)))
     }
@@ -53,18 +53,18 @@ impl Session {
     /// Acquires a lock, waiting at most `limit`.
     ///
     /// # Errors
-    /// Fails with [`LockError::Timeout`] after `limit`, and otherwise like [`Session::lock`].
-    pub async fn lock_within(&self, name: &str, limit: Duration) -> Result<Lock, LockError> {
-        let entry = QueueEntry::take(self, name, Bytes::new(), limit).await?;
+    /// Fails with [`LockError::Timeout`] after `limit`, and otherwise like [`Session::lock_at`].
+    pub async fn lock_at_within(&self, prefix: &str, limit: Duration) -> Result<Lock, LockError> {
+        let entry = QueueEntry::take(self, prefix, Bytes::new(), limit).await?;
         within(entry, limit).await.map(Lock)
     }
 
     /// Acquires a lock if it is free. Returns `None` if it is held.
     ///
     /// # Errors
-    /// Fails like [`Session::lock`].
-    pub async fn try_lock(&self, name: &str) -> Result<Option<Lock>, LockError> {
-        let entry = QueueEntry::take(self, name, Bytes::new(), Duration::ZERO).await?;
+    /// Fails like [`Session::lock_at`].
+    pub async fn try_lock_at(&self, prefix: &str) -> Result<Option<Lock>, LockError> {
+        let entry = QueueEntry::take(self, prefix, Bytes::new(), Duration::ZERO).await?;
         let (revision, ahead) = entry.entries_ahead().await?;
         if ahead.is_empty() {
             return Ok(Some(Lock(entry.hold(revision))));

@@ -1,4 +1,13 @@
-//! Locks and elections. The documentation of [`crate::locks`] explains their protocol.
+//! Locks and elections, built on sessions, transactions and watches.
+//!
+//! Both are queues. Each contender writes an entry bound to its session. The entry with the lowest
+//! created revision is the holder, and every other contender waits for its predecessor to be
+//! deleted. The created revision and the cluster's restore epoch form a fencing token, which is
+//! higher for every later holder.
+//!
+//! A lock alone does not protect against a slow holder, which may act after losing the lock. Check
+//! [`Lock::is_held`] before every side effect; pass the epoch to the receiving system and have it
+//! reject lower ones; or write through a transaction that requires [`Lock::key`] to exist.
 //!
 //! This module must know no more about the cluster than any other user of [`crate::Client`].
 

@@ -21,7 +21,7 @@ use crate::{
 /// cluster. Release the lock by closing its session.
 ///
 /// # Errors
-/// Fails like [`Session::lock_within`].
+/// Fails like [`Session::lock_at_within`].
 pub async fn lock_in_new_session(
     client: &Client,
     options: SessionOptions,
@@ -65,7 +65,7 @@ pub async fn lock_in_new_session(
 /// Acquires a lock with a session that no user has seen yet. Close the session if that fails.
 ///
 /// # Errors
-/// Fails like [`Session::lock_within`].
+/// Fails like [`Session::lock_at_within`].
 pub async fn lock_in_own_session(
     session: &Session,
     name: &str,
@@ -81,7 +81,7 @@ async fn acquire(
     limit: Option<Duration>,
 ) -> Result<Lock, LockError> {
     if limit == Some(Duration::ZERO) {
-        return session.try_lock(name).await?.ok_or(LockError::Timeout);
+        return session.try_lock_at(name).await?.ok_or(LockError::Timeout);
     }
     let mut retries = Retries::new(limit);
     let patience = limit.unwrap_or(Duration::MAX);

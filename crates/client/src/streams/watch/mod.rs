@@ -24,10 +24,7 @@ use std::{
 
 use futures::{FutureExt as _, Stream};
 use http::uri::PathAndQuery;
-use quorate_core::{
-    Filter, Level, Revision,
-    internal::{KINDS, watch::Selection},
-};
+use quorate_core::{Filter, Kind, Level, Revision, internal::watch::Selection};
 use quorate_platform::log;
 use quorate_proto::{
     ConvertError,
@@ -128,11 +125,11 @@ impl Client {
     }
 }
 
-/// Describes what a filter asks for but can never match. Such filters stay valid, since releases have accepted them.
+/// Describes what a filter asks for but can never match.
 #[must_use]
 pub fn filter_problem(filter: &Filter) -> Option<String> {
     let selection = Selection::new(filter.clone(), Level::NEWEST);
-    if !KINDS.iter().chain(&filter.kinds).any(|kind| selection.can_match(*kind)) {
+    if !Kind::ALL.iter().chain(&filter.kinds).any(|kind| selection.can_match(*kind)) {
         return Some("no record can match all conditions of the filter".to_owned());
     }
     let excluded = filter.kinds.iter().filter(|kind| !selection.can_match(**kind));

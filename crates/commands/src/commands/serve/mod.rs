@@ -9,7 +9,7 @@ use std::{path::Path, thread, time::Duration};
 use anyhow::{Context as _, Result};
 use quorate_node::{
     Node, StartError,
-    config::{self, Listeners, ServerConfig},
+    config::{self, Config, Listeners},
     internal,
 };
 use quorate_platform::log;
@@ -50,9 +50,9 @@ pub(super) async fn run(args: Serve) -> Result<()> {
     result.await.context("the consensus thread panicked")?
 }
 
-async fn start(server: ServerConfig, services: Handle) -> Result<Node, StartError> {
+async fn start(server: Config, services: Handle) -> Result<Node, StartError> {
     server.validate().map_err(|error| StartError::Config(error.to_string()))?;
-    let sockets = Listeners::bind(&server.config.listen).await?.into();
+    let sockets = Listeners::bind(&server.listen).await?.into();
     internal::serve(server, sockets, services, watch::Sender::default()).await
 }
 
@@ -61,7 +61,7 @@ async fn serve(args: Serve, services: Handle) -> Result<()> {
     let dev_ended = if args.stop_with_stdin { None } else { lifeline::attach(&args.config)? };
     let mut server = load(&args.config)?;
     let reloader = reload::Reloader::install(&args)?;
-    let config = &mut server.config;
+    let config = &mut server;
     let options = options_of(&args.config, args.data_dir.as_deref());
     let rejoin = REJOIN.replace("--config FILE", &options);
     if let Some(dir) = &args.data_dir {

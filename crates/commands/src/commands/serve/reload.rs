@@ -56,8 +56,7 @@ impl Reloader {
         let file = self.file.clone();
         let (server, keys) =
             spawn_blocking(move || anyhow::Ok((load(&file)?, read_keys(&file)?))).await??;
-        let filter =
-            logging::parse_filter(self.filter.as_ref().unwrap_or(&server.config.log.filter))?;
+        let filter = logging::parse_filter(self.filter.as_ref().unwrap_or(&server.log.filter))?;
         internal::reload(node, &server).map_err(Error::msg)?;
         logging::set_filter(filter)?;
 

@@ -30,10 +30,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::message::{Cluster, bodies};
 use super::new_events::EventCursor;
-use crate::{
-    activity::HealthActivity,
-    coordinator::{Coordinator, HasStore},
-};
+use crate::{activity::HealthActivity, coordinator::Coordinator};
 
 /// Maximum number of queued posts.
 const QUEUE_MAX: usize = 1_000;

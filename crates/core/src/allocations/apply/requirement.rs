@@ -6,7 +6,7 @@
 //! resized if its pool has the capacity (`allocation::resize`). The leader decides when to
 //! reconcile ([`Command::RequireAllocations`]), so a requirement may lag behind its partition.
 //!
-//! [`Command::RequireAllocations`]: crate::command::Command::RequireAllocations
+//! [`Command::RequireAllocations`]: crate::store::command::Command::RequireAllocations
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -36,7 +36,7 @@ const _: () = {
         released += (SETTINGS[at].since.get() == RELEASED.get()) as usize;
         at += 1;
     }
-    assert!(released == RELEASED_SETTINGS, "a new setting goes under `added`, with a later level");
+    assert!(released == RELEASED_SETTINGS, "a new setting names the level that introduces it");
 };
 
 impl Command {

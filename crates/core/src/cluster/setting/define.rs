@@ -1,7 +1,4 @@
 //! The macro that turns the list of settings into their definitions and their typed values.
-//!
-//! Invariant: only settings under `released` become public items. One under `added` is an element
-//! of `SETTINGS` and a field of the internal `SettingTable`, so adding it changes no public API.
 
 use std::ops::RangeInclusive;
 
@@ -9,47 +6,24 @@ use super::SettingDefinition;
 use crate::base::level::Level;
 
 macro_rules! settings {
-    (
-        released: $(
-            #[doc = $description:literal]
-            $name:ident = $default:expr, $bounds:expr;
-        )+
-        added: $(
-            #[doc = $added_description:literal]
-            $(#[cfg($cfg:meta)])?
-            $added:ident = $added_default:expr, $added_bounds:expr,
-                since $since:expr, in $section:literal;
-        )*
-    ) => {
-        /// The first release's settings in effect: typed, with defaults filled in.
+    ($(
+        #[doc = $description:literal]
+        $name:ident = $default:expr, $bounds:expr $(, since $since:literal)?;
+    )+) => {
+        /// The settings in effect: typed, with defaults filled in.
         #[derive(Debug, Clone, PartialEq, Eq)]
         pub struct Settings {
             $(#[doc = $description] pub $name: u64,)+
         }
 
         /// All settings, by name.
-        pub const SETTINGS: &[SettingDefinition] = &define::sorted([
-            $(define::row(stringify!($name), $description, $default, $bounds, Level::OLDEST),)+
-            $($(#[cfg($cfg)])? define::row(
-                stringify!($added), $added_description, $added_default, $added_bounds, $since,
-            ),)*
-        ]);
-
-        /// The name and the configuration section of each added setting.
-        const ADDED_SECTIONS: &[(&str, &str)] = &[
-            $($(#[cfg($cfg)])? (stringify!($added), $section),)*
-        ];
-
-        // A module of its own keeps the table out of the public `setting` module.
-        pub(crate) mod table {
-            /// All settings in effect: typed, with defaults filled in. Those of the first release
-            /// are reached through `Deref`.
-            #[derive(Debug, Clone, PartialEq, Eq)]
-            pub struct SettingTable {
-                pub(crate) released: super::Settings,
-                $(#[doc = $added_description] $(#[cfg($cfg)])? pub $added: u64,)*
-            }
-        }
+        pub const SETTINGS: &[SettingDefinition] = &define::sorted([$(define::row(
+            stringify!($name),
+            $description,
+            $default,
+            $bounds,
+            [$(Level::new($since),)? Level::OLDEST][0],
+        ),)+]);
 
         impl Default for Settings {
             fn default() -> Self {
@@ -57,17 +31,8 @@ macro_rules! settings {
             }
         }
 
-        impl Default for SettingTable {
-            fn default() -> Self {
-                Self {
-                    released: Settings::default(),
-                    $($(#[cfg($cfg)])? $added: $added_default,)*
-                }
-            }
-        }
-
         impl Settings {
-            /// Returns the value in effect, or `None` if this struct has no such setting.
+            /// Returns the value in effect, or `None` if there is no such setting.
             #[must_use]
             pub fn get(&self, name: &Name) -> Option<u64> {
                 match name.as_str() {
@@ -75,22 +40,10 @@ macro_rules! settings {
                     _ => None,
                 }
             }
-        }
-
-        impl SettingTable {
-            /// Returns the value in effect, or `None` if there is no such setting.
-            #[must_use]
-            pub fn get(&self, name: &Name) -> Option<u64> {
-                match name.as_str() {
-                    $($(#[cfg($cfg)])? stringify!($added) => Some(self.$added),)*
-                    _ => self.released.get(name),
-                }
-            }
 
             fn slot(&mut self, name: &str) -> Option<&mut u64> {
                 match name {
-                    $(stringify!($name) => Some(&mut self.released.$name),)+
-                    $($(#[cfg($cfg)])? stringify!($added) => Some(&mut self.$added),)*
+                    $(stringify!($name) => Some(&mut self.$name),)+
                     _ => None,
                 }
             }

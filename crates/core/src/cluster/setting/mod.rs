@@ -3,17 +3,15 @@
 //! Defines the list of settings with their defaults, bounds and units, and parses their values. A
 //! setting that is not stored, or was deleted, has its default.
 //!
-//! [`SETTINGS`] lists every setting. [`Settings`] is a view of the values of those in the first
-//! release: its fields are public, so it cannot gain one.
+//! [`SETTINGS`] lists every setting, and [`Settings`] has their values. A new setting names the feature level that
+//! introduces it (`since`).
 //!
 //! Invariants: no setting can be set so low that settings can no longer be changed; the default and the
-//! bounds of a setting stay as they were released ([`crate::level`]).
+//! bounds of a setting stay as they were released ([`crate::base::level`]).
 
 mod define;
 
-use std::ops::Deref;
-
-use self::{define::settings, table::SettingTable};
+use self::define::settings;
 use crate::{
     base::{level::Level, name::Name},
     store::record::Record,
@@ -60,9 +58,6 @@ const KIB: u64 = 1 << 10;
 const MIB: u64 = 1 << 20;
 
 settings! {
-    // The fields of `Settings`. This list is frozen: new settings go under `added`.
-    released:
-
     /// Maximum number of alerts that are raised at the same time.
     alerts_max = 10_000, 1..=100_000;
     /// Maximum number of allocations of one pool, including waiting ones.
@@ -215,26 +210,15 @@ settings! {
     worker_partitions_max = 10_000, 1..=100_000;
     /// Maximum number of workers, including those that are down.
     workers_max = 10_000, 1..=100_000;
-
-    // To add a setting, add its description and one line here, in any order: the default, the bounds,
-    // the feature level, and the section of the configuration that gives its initial value. Read it
-    // as a field of `internal::setting_table(state)`.
-    added:
-
     /// Whether a partition whose owners keep dying is isolated on a worker of its own (probation), and may wait for one: 1 yes, 0 no, 2 yes unless the cluster had networks before feature level 9.
-    partition_crash_backoff = 2, 0..=2, since Level::new(9), in "partitions";
+    partition_crash_backoff = 2, 0..=2, since 9;
     /// Whether survivors take a bounded share for five minutes when most of a large fleet is lost, and former owners get 3 s to return after an outage: 1 yes, 0 no, 2 yes unless the cluster had networks before feature level 9.
-    partition_mass_loss_limit = 2, 0..=2, since Level::new(9), in "partitions";
-
+    partition_mass_loss_limit = 2, 0..=2, since 9;
     /// Whether placement keeps connections off links between workers that stay down: 1 yes, 0 no.
-    partition_link_avoidance = 1, 0..=1, since Level::new(10), in "partitions";
-
-    /// Exists only in this crate's unit tests, which show with it that the table can grow.
-    #[cfg(test)]
-    example_items_max = 20, 1..=100, since Level::new(9), in "resources";
+    partition_link_avoidance = 1, 0..=1, since 10;
 }
 
-/// Maps name prefixes of the first release's settings to the sections of a coordinator's
+/// Maps name prefixes of settings to the sections of a coordinator's
 /// configuration that give their initial values.
 const SECTIONS: [(&str, &str); 15] = [
     ("alerts_", "health"),
@@ -258,20 +242,10 @@ const SECTIONS: [(&str, &str); 15] = [
 /// any.
 #[must_use]
 pub fn section_of(name: &str) -> Option<&'static str> {
-    let declared = ADDED_SECTIONS.iter().find(|(added, _)| name == *added);
-    let by_prefix = || SECTIONS.iter().find(|(start, _)| name.starts_with(start));
-    declared.or_else(by_prefix).map(|(_, section)| *section)
+    SECTIONS.iter().find(|(start, _)| name.starts_with(start)).map(|(_, section)| *section)
 }
 
-impl Deref for SettingTable {
-    type Target = Settings;
-
-    fn deref(&self) -> &Settings {
-        &self.released
-    }
-}
-
-impl SettingTable {
+impl Settings {
     /// Sets a value from its already validated record, or resets it to the default. Unknown keys
     /// are ignored.
     pub(crate) fn set(&mut self, key: &[u8], record: Option<&Record>) {

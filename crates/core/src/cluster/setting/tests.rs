@@ -4,11 +4,10 @@ use super::*;
 use crate::{
     Command, Key, KeyRange, Operation, Reason, Stamp, State, Transaction, apply,
     fixtures::{accept, empty_state, name, put},
-    internal::setting_table,
     store::checkpoint::Builder,
 };
 
-const ADDED: &str = "example_items_max";
+const ADDED: &str = "partition_link_avoidance";
 
 fn put_added(value: &str) -> Command {
     put(Key::setting(&name(ADDED)), Record::Setting(value.into()))
@@ -27,7 +26,7 @@ fn newest_state() -> State {
 #[test]
 fn definitions_are_sorted_and_consistent() {
     assert!(SETTINGS.is_sorted_by(|a, b| a.name < b.name));
-    let settings = SettingTable::default();
+    let settings = Settings::default();
     for definition in SETTINGS {
         let name = Name::new(definition.name).unwrap();
         assert_eq!(settings.get(&name), Some(definition.default));
@@ -50,50 +49,40 @@ fn text_has_one_form() {
 }
 
 #[test]
-fn added_settings_have_a_known_level_and_section() {
-    for (added, section) in ADDED_SECTIONS {
-        assert!(definition(&name(added)).unwrap().since <= Level::NEWEST, "{added}");
-        assert!(SECTIONS.iter().any(|(_, known)| known == section), "{added}");
+fn every_setting_has_a_known_level() {
+    for setting in SETTINGS {
+        assert!(setting.since <= Level::NEWEST, "{}", setting.name);
     }
 }
 
 #[test]
-fn an_added_setting_is_listed_and_has_its_section() {
-    let listed = SETTINGS.iter().find(|setting| setting.name == ADDED).unwrap();
-    assert_eq!((listed.default, listed.min, listed.max), (20, 1, 100));
-    assert_eq!(section_of(ADDED), Some("resources"));
-}
-
-#[test]
 fn an_added_setting_needs_its_level_and_a_valid_value() {
-    assert_eq!(put_added("7").since(), Level::new(9));
-    assert_eq!(rejection(&mut empty_state(), &put_added("7")), Reason::LevelTooLow);
-    for text in ["0", "101", "07", "many"] {
+    assert_eq!(put_added("0").since(), Level::new(10));
+    assert_eq!(rejection(&mut empty_state(), &put_added("0")), Reason::LevelTooLow);
+    for text in ["2", "01", "many"] {
         assert_eq!(rejection(&mut newest_state(), &put_added(text)), Reason::InvalidField);
     }
 }
 
 #[test]
-fn an_added_setting_changes_the_table_but_not_the_released_view() {
+fn an_added_setting_is_in_effect_until_it_is_deleted() {
     let mut state = newest_state();
-    assert_eq!(setting_table(&state).example_items_max, 20);
-    accept(&mut state, &put_added("7"));
-    let table = setting_table(&state);
-    assert_eq!((table.example_items_max, table.get(&name(ADDED))), (7, Some(7)));
-    assert_ne!(*table, SettingTable::default());
-    assert_eq!(*state.settings(), Settings::default());
+    assert_eq!(state.settings().partition_link_avoidance, 1);
+    accept(&mut state, &put_added("0"));
+    let table = state.settings();
+    assert_eq!((table.partition_link_avoidance, table.get(&name(ADDED))), (0, Some(0)));
     assert_eq!(state.check(), Ok(()));
 
     let range = KeyRange::Single(Key::setting(&name(ADDED)));
     let success = vec![Operation::Delete { range, return_previous: false }];
     accept(&mut state, &Command::Transaction(Transaction { success, ..Transaction::default() }));
-    assert_eq!(*setting_table(&state), SettingTable::default());
+    assert_eq!(*state.settings(), Settings::default());
 }
 
 #[test]
 fn an_added_setting_survives_a_checkpoint() {
     let mut state = newest_state();
-    accept(&mut state, &put_added("7"));
+    accept(&mut state, &put_added("0"));
     let mut builder = Builder::new(state.summary()).at_level(state.level());
     for (key, record) in state.clone().into_records() {
         builder.record(key, record).unwrap();
@@ -101,10 +90,5 @@ fn an_added_setting_survives_a_checkpoint() {
     for event in state.history().from(state.history().oldest()) {
         builder.event(event.clone()).unwrap();
     }
-    assert_eq!(setting_table(&builder.finish().unwrap()).example_items_max, 7);
-}
-
-#[test]
-fn the_released_struct_has_no_added_field() {
-    assert_eq!(size_of::<Settings>(), 76 * size_of::<u64>());
+    assert_eq!(builder.finish().unwrap().settings().partition_link_avoidance, 0);
 }

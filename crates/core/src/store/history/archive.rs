@@ -20,7 +20,7 @@ use crate::{
         id::Revision,
         key::{KeyRange, Kind},
     },
-    store::{command::Origin, kind::KINDS},
+    store::command::Origin,
     streams::{event::Event, watch::overlaps},
 };
 
@@ -130,7 +130,7 @@ impl History {
 /// Returns an event with only the changes that the archive keeps, if it has any.
 fn archived_part(event: &Arc<Event>) -> Option<Arc<Event>> {
     if is_gap(event) {
-        let mut ranges = KINDS.into_iter().filter(|it| is_archived(*it)).map(KeyRange::all);
+        let mut ranges = Kind::ALL.into_iter().filter(|it| is_archived(*it)).map(KeyRange::all);
         return ranges.any(|it| overlaps(event.changes.iter(), &it)).then(|| Arc::clone(event));
     }
 

@@ -30,7 +30,7 @@ use crate::{
         key::{Key, Kind},
         level::{Level, WITH_GAPS},
     },
-    cluster::setting::{self, table::SettingTable},
+    cluster::setting::{self, Settings},
     connections::invariant::{connection, link},
     registry::{
         invariant::{network, standbys},
@@ -40,7 +40,6 @@ use crate::{
     store::{
         hash,
         history::gaps::is_gap,
-        kind::KINDS,
         record::{PartitionState, Record, Versioned},
         state::State,
     },
@@ -132,7 +131,10 @@ impl Report {
 pub(crate) fn non_entry_records(
     state: &State,
 ) -> impl Iterator<Item = (&Key, &Arc<Versioned<Record>>)> {
-    KINDS.into_iter().filter(|kind| *kind != Kind::Entry).flat_map(|kind| state.records_of(kind))
+    Kind::ALL
+        .into_iter()
+        .filter(|kind| *kind != Kind::Entry)
+        .flat_map(|kind| state.records_of(kind))
 }
 
 fn check_totals(state: &State, report: &mut Report) {
@@ -148,7 +150,7 @@ fn check_totals(state: &State, report: &mut Report) {
 }
 
 fn check_records(state: &State, report: &mut Report) {
-    let mut settings = SettingTable::default();
+    let mut settings = Settings::default();
     for (key, versioned) in state.records() {
         let Versioned { created, modified, version, value } = versioned.as_ref();
         report.require(

@@ -171,7 +171,7 @@ fn keys_and_settings() {
     says(&with(Kind::Partition, "n/00", partition.clone()), "the key is canonical");
     says(&with(Kind::Partition, "m/0", partition), "without a network");
     let mut state = sound();
-    Arc::make_mut(&mut state.settings).released.value_bytes_max = 98;
+    Arc::make_mut(&mut state.settings).value_bytes_max = 98;
     says(&violation(&state), "the settings are those of the records");
 }
 
@@ -199,7 +199,7 @@ fn histories() {
     state.time_ms += 1;
     says(&violation(&state), "an age of");
     let mut state = sound();
-    Arc::make_mut(&mut state.settings).released.history_bytes_max = state.history().bytes() - 1;
+    Arc::make_mut(&mut state.settings).history_bytes_max = state.history().bytes() - 1;
     assert!(state.check().unwrap_err().iter().any(|v| v.detail.contains("bytes are within")));
     let mut state = sound();
     state.history = history::History::starting_at(Revision(4));

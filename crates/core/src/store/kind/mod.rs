@@ -574,18 +574,9 @@ define_kinds! {
     }
 }
 
-/// All stored kinds that are visible to clients, in key order.
-pub(crate) const KINDS: [Kind; in_key_order::<255>().1] = in_key_order().0;
-
 impl Kind {
-    /// The kinds that are visible to clients at feature level 9, in key order. The array's length is released API, so it
-    /// omits [`Kind::PartitionStatus`] and later kinds.
-    pub const ALL: [Self; 17] = *KINDS.first_chunk().expect("kinds are never removed");
-
-    /// Kinds that are hidden from clients: they create no revisions and appear in no event. They
-    /// sort after all others. The array's length is released API, so it omits later kinds; use
-    /// [`Kind::is_internal`].
-    pub const INTERNAL: [Self; 2] = [Self::Window, Self::Reply];
+    /// All stored kinds that are visible to clients, in key order.
+    pub const ALL: [Self; in_key_order::<255>().1] = in_key_order().0;
 
     /// Returns whether records of this kind are hidden from clients.
     #[must_use]
@@ -593,7 +584,7 @@ impl Kind {
         self as u8 >= INTERNAL_FROM
     }
 
-    /// Returns whether this is the kind of a [view](crate::view). Its rows are not stored, and a watch gets them only if
+    /// Returns whether this is the kind of a [view](crate::streams::view). Its rows are not stored, and a watch gets them only if
     /// it names the kind.
     #[must_use]
     pub const fn is_view(self) -> bool {
@@ -603,7 +594,7 @@ impl Kind {
     /// Returns the visible kind with this name, if any.
     #[must_use]
     pub fn from_text(text: &str) -> Option<Self> {
-        KINDS.into_iter().chain(View::ALL.map(View::kind)).find(|kind| kind.as_str() == text)
+        Kind::ALL.into_iter().chain(View::ALL.map(View::kind)).find(|kind| kind.as_str() == text)
     }
 }
 

@@ -19,13 +19,12 @@ use crate::{
     base::{
         id::Revision,
         key::{Key, KeyRange, Kind, PartitionId},
-        level::{Level, WITH_LINKS},
+        level::Level,
         name::Name,
     },
     connections::link::{Link, incoming, outgoing},
     store::{
         history::gaps::oldest_in,
-        kind::KINDS,
         record::{PartitionState, Record},
         rejection::Rejection,
         state::State,
@@ -49,8 +48,8 @@ impl Selection {
     /// Resolves the filter of a subscriber that has feature level `known` and may read everything.
     #[must_use]
     pub fn new(filter: Filter, known: Level) -> Self {
-        let related = KINDS.into_iter().filter(|kind| is_related(&filter, *kind, known)).collect();
-        let mut filter = with_links(filter, known).at_level(known);
+        let related = Kind::ALL.into_iter().filter(|kind| is_related(&filter, *kind)).collect();
+        let mut filter = with_links(filter).at_level(known);
         filter.kinds.sort_unstable();
         filter.kinds.dedup();
         Self { filter, related, viewer: None }
@@ -276,7 +275,7 @@ impl Selection {
 /// Returns keys that include all records of a partition.
 fn partition_keys(state: &State, id: &PartitionId) -> BTreeSet<Key> {
     let bytes = Key::partition(id).bytes;
-    let kinds = KINDS.into_iter().filter(|kind| kind.place() == Some(Place::Partition));
+    let kinds = Kind::ALL.into_iter().filter(|kind| kind.place() == Some(Place::Partition));
     let own = kinds.map(|kind| Key { kind, bytes: bytes.clone() });
     own.chain(family::dependents(state, id, state.revision)).collect()
 }
@@ -292,12 +291,12 @@ fn allocation_keys(state: &State, network: &Name) -> BTreeSet<Key> {
 }
 
 /// Returns whether a filter asks for the related records of a kind.
-fn is_related(filter: &Filter, kind: Kind, known: Level) -> bool {
+fn is_related(filter: &Filter, kind: Kind) -> bool {
     let names = |kind| filter.kinds.contains(&kind);
     let is_by_worker = filter.worker.is_some();
     let is_by_place = filter.network.is_some() || filter.partition.is_some();
     match kind {
-        Kind::PartitionStatus if filter.kinds.is_empty() => is_by_worker && kind.since() <= known,
+        Kind::PartitionStatus if filter.kinds.is_empty() => is_by_worker,
         _ if !names(kind) => false,
         Kind::Allocation | Kind::AllocationStatus => is_by_worker || is_by_place,
         Kind::Load => is_by_worker || (is_by_place && names(Kind::Allocation)),
@@ -310,11 +309,11 @@ fn is_related(filter: &Filter, kind: Kind, known: Level) -> bool {
 
 /// Adds links to a filter by worker that names both workers and connections, since they have the addresses of its peers.
 /// `known` is the subscriber's feature level.
-fn with_links(mut filter: Filter, known: Level) -> Filter {
+fn with_links(mut filter: Filter) -> Filter {
     let names = |kind| filter.kinds.contains(&kind);
     let has_peers =
         names(Kind::Worker) && (names(Kind::Connection) || names(Kind::ConnectionStatus));
-    if filter.worker.is_some() && known >= WITH_LINKS && has_peers && !names(Kind::Link) {
+    if filter.worker.is_some() && has_peers && !names(Kind::Link) {
         filter.kinds.push(Kind::Link);
     }
     filter

@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use quorate_core::{
     Allocation, AllocationState, ClusterId, Holder, Identity, Key, Kind, Load, LoadId, Partition,
     PartitionState, Record, RestoreEpoch, State, Versioned, Worker, WorkerState,
-    internal::{is_evicted, restore::restored_with_keys, setting_table},
+    internal::{is_evicted, restore::restored_with_keys},
 };
 
 use crate::generate::{run, steps};
@@ -68,7 +68,7 @@ proptest! {
         prop_assert_eq!(restored.revision(), state.revision());
         prop_assert!(restored.history().is_empty());
         prop_assert_eq!(restored.history().oldest(), state.revision().next());
-        prop_assert_eq!(setting_table(&restored), setting_table(&state));
+        prop_assert_eq!(restored.settings(), state.settings());
         let left = records(&state).into_iter();
         let left = left.filter_map(|(key, record)| {
             let record = left_of(&key, record, state.time_ms())?;

@@ -6,7 +6,6 @@ use proptest::prelude::*;
 use quorate_core::{
     Event, Key, KeyedRecord, Level, Revision, State, StateHash, apply_request,
     base::codec,
-    internal::setting_table,
     store::checkpoint::{Builder, Mismatch, Summary},
 };
 
@@ -68,7 +67,7 @@ proptest! {
         let (early, _) = run(&steps[..split]);
         let mut restored = Pieces::of(&early).stored().build().unwrap();
         prop_assert_eq!(restored.hash(), early.hash());
-        prop_assert_eq!(setting_table(&restored), setting_table(&early));
+        prop_assert_eq!(restored.settings(), early.settings());
         for logged in &log[split..] {
             apply_request(&mut restored, logged.at, &logged.request);
         }

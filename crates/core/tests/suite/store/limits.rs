@@ -4,11 +4,8 @@ use std::sync::Arc;
 
 use quorate_core::{
     ApplyNetwork, Command, Key, KeyRange, Kind, Name, NetworkSpec, Operation, Parallelism,
-    PartitionPolicy, Process, ProcessEdge, Reason, Record, Resources, SETTINGS, Stamp, State,
-    Transaction, apply,
-    cluster::setting,
-    fixtures::name,
-    internal::{SettingTable, setting_table},
+    PartitionPolicy, Process, ProcessEdge, Reason, Record, Resources, SETTINGS, Settings, Stamp,
+    State, Transaction, apply, cluster::setting, fixtures::name,
 };
 
 use crate::generate::IDENTITY;
@@ -77,7 +74,7 @@ fn every_setting_can_be_set_to_its_bounds_and_back() {
             let command = Command::Transaction(Transaction { success, ..Transaction::default() });
             let applied = apply(&mut state, Stamp::at(1), &command);
             assert!(applied.outcome.result.is_ok(), "{key}: {:?}", applied.outcome.result);
-            assert_eq!(setting_table(&state).get(&name(definition.name)), Some(pick(definition)));
+            assert_eq!(state.settings().get(&name(definition.name)), Some(pick(definition)));
             assert_eq!(state.check(), Ok(()));
         }
         for definition in SETTINGS {
@@ -86,7 +83,7 @@ fn every_setting_can_be_set_to_its_bounds_and_back() {
             let command = Command::Transaction(Transaction { success, ..Transaction::default() });
             assert!(apply(&mut state, Stamp::at(1), &command).event.is_some());
         }
-        assert_eq!(*setting_table(&state), SettingTable::default());
+        assert_eq!(*state.settings(), Settings::default());
     }
 }
 

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use proptest::prelude::*;
 use quorate_core::{
     Applied, ApplyNetwork, Call, Command, Key, Partition, PartitionId, PartitionState, Record,
-    Reply, Request, State, Versioned, apply_request, base::codec, internal::setting_table,
+    Reply, Request, State, Versioned, apply_request, base::codec,
 };
 
 use crate::generate::{IDENTITY, run, steps};
@@ -125,7 +125,7 @@ proptest! {
             if applied.event.is_none() {
                 prop_assert_eq!(records(&before), records(&state));
                 prop_assert_eq!(before.revision(), state.revision());
-                prop_assert_eq!(setting_table(&before), setting_table(&state));
+                prop_assert_eq!(before.settings(), state.settings());
                 prop_assert!(changed(&state, &before).is_empty());
             }
         }

@@ -31,10 +31,7 @@ fn any_filter() -> impl Strategy<Value = Filter> {
     let partition =
         (network_name(), 0..3_u32).prop_map(|(network, index)| PartitionId { network, index });
     (
-        proptest::collection::vec(
-            proptest::sample::select(quorate_core::internal::KINDS.to_vec()),
-            0..3,
-        ),
+        proptest::collection::vec(proptest::sample::select(Kind::ALL.to_vec()), 0..3),
         prop_oneof![Just(bytes::Bytes::new()), entry_key()],
         proptest::option::of(network_name()),
         proptest::option::of(partition),
@@ -114,11 +111,11 @@ fn ids_have_one_text() {
 
 #[test]
 fn kinds_have_names() {
-    for kind in quorate_core::internal::KINDS {
+    for kind in Kind::ALL {
         assert_eq!(Kind::from_text(kind.as_str()), Some(kind));
         assert_eq!(Kind::try_from(u8::from(kind)), Ok(kind));
     }
-    assert!(quorate_core::internal::KINDS.is_sorted());
+    assert!(Kind::ALL.is_sorted());
     assert_eq!(Kind::from_text("Entry"), None);
     assert!(Kind::try_from(27).is_err());
     assert_eq!(KeyRange::all(Kind::Worker).kind(), Kind::Worker);
@@ -126,7 +123,7 @@ fn kinds_have_names() {
 
 /// Every filter that combines one of these in each field.
 fn filters() -> Vec<Filter> {
-    let kinds = quorate_core::internal::KINDS.map(|kind| vec![kind]).into_iter();
+    let kinds = Kind::ALL.map(|kind| vec![kind]).into_iter();
     let kinds = kinds.chain([vec![], vec![Kind::Partition, Kind::Load]]);
     let names = ["n", "m", "a", "none"].map(fixtures::name).map(Some).into_iter();
     let names: Vec<_> = names.chain([None]).collect();

@@ -26,7 +26,7 @@ use crate::{
         caller::{Caller, owns_sessions},
         write::{Sender, wrong_reply},
     },
-    watch::{Permit, Ticks, WatchesExt as _},
+    watch::{Permit, Ticks},
 };
 
 const TTL_MS_DEFAULT: u64 = 10_000;

@@ -7,7 +7,7 @@ use std::{
 };
 
 use futures::{Stream, StreamExt as _, TryStreamExt as _};
-use quorate_control::activity::{PanicPlace, Panics, PanicsExt};
+use quorate_control::activity::{PanicPlace, Panics};
 use quorate_platform::log;
 use quorate_proto::{ErrorDetails, Reason};
 use quorate_replica::{

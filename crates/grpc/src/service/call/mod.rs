@@ -28,7 +28,7 @@ use std::{
 
 use axum::{body::Body, extract::Request, response::Response};
 use futures::{FutureExt as _, future::BoxFuture};
-use quorate_control::activity::{PanicPlace, Panics, PanicsExt, panic_message};
+use quorate_control::activity::{PanicPlace, Panics, panic_message};
 use quorate_replica::{config::Limits, transport::content_type};
 use tokio::time::timeout;
 use tonic::{Code, Status};

@@ -14,7 +14,7 @@ use futures::{
     FutureExt as _, Stream, StreamExt as _, future::BoxFuture, stream::FuturesUnordered,
 };
 use prost::Message as _;
-use quorate_control::activity::{PanicPlace, Panics, PanicsExt, panic_message};
+use quorate_control::activity::{PanicPlace, Panics, panic_message};
 use quorate_proto::v1::{self, pipelined_answer::Answer, pipelined_call::Request as Asked};
 use quorate_replica::config::Limits;
 use tokio::time::Instant;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use quorate_control::coordinator::{Coordinator, HasStore as _};
+use quorate_control::coordinator::Coordinator;
 use quorate_core::{KeyRange, Need, State, internal::needed_range};
 use quorate_proto::{
     ConvertError,

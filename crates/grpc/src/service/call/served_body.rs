@@ -11,7 +11,7 @@ use axum::body::Body;
 use bytes::Bytes;
 use http::HeaderMap;
 use http_body::{Frame, SizeHint};
-use quorate_control::activity::{PanicPlace, Panics, PanicsExt, panic_message};
+use quorate_control::activity::{PanicPlace, Panics, panic_message};
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::rpc::{response_memory::Share, status::panicked};

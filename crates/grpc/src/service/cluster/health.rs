@@ -1,6 +1,6 @@
 //! The standard gRPC health service: `SERVING` only while this coordinator is ready.
 
-use quorate_control::coordinator::{Coordinator, HasStore};
+use quorate_control::coordinator::Coordinator;
 use tokio_util::sync::CancellationToken;
 use tonic_health::{ServingStatus, server::HealthReporter};
 

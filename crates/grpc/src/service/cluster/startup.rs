@@ -18,7 +18,7 @@ use std::{
 
 use futures::{FutureExt as _, TryFutureExt as _, future::BoxFuture};
 use http::{Request, Response, Version, header::USER_AGENT};
-use quorate_control::coordinator::{Coordinator, HasStore as _};
+use quorate_control::coordinator::Coordinator;
 use quorate_platform::task::inherit;
 use quorate_replica::{config::Limits, outcome::Freshness, store::Store, transport::content_type};
 use tokio::{

@@ -1,12 +1,9 @@
 //! Applies a network for a client: directly, or as a pending definition that the leader deploys.
 
-use quorate_control::{
-    coordinator::HasStore,
-    network::{
-        AppliedNetwork, ApplyError, Wanted, apply_definition,
-        deployment::{self, Route},
-        planned_numbers, planner_for, summary,
-    },
+use quorate_control::network::{
+    AppliedNetwork, ApplyError, Wanted, apply_definition,
+    deployment::{self, Route},
+    planned_numbers, planner_for, summary,
 };
 use quorate_core::{
     ApplyOutcome, Name, Reply, Revision, Right,

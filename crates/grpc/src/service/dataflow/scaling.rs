@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use quorate_control::{
     controller::scaler::{self, ScalePlan},
-    coordinator::HasStore,
     planner::PLANS_MAX,
 };
 use quorate_core::{Key, KeyRange, Name, Need, Reply, Right, store::rejection::Reason::StalePlan};

@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use futures::{StreamExt as _, stream::BoxStream};
 use prometheus::proto::MetricFamily;
-use quorate_control::coordinator::HasStore;
 use quorate_core::{MemberId, State};
 use quorate_platform::task::inherit;
 use quorate_proto::{convert::Header, v1};

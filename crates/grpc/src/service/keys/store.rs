@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use futures::stream::BoxStream;
 use prost::Message as _;
-use quorate_control::coordinator::HasStore as _;
 use quorate_core::{
     KeyRange, Operation, State, Transaction,
     internal::{Visible, range_need},

@@ -1,6 +1,6 @@
 //! `PartitionService`: shard sets, the partitions of networks, and their placement.
 
-use quorate_control::{controller::balancer::MovePlan, coordinator::HasStore, planner::PLANS_MAX};
+use quorate_control::{controller::balancer::MovePlan, planner::PLANS_MAX};
 use quorate_core::{
     Command, Key, KeyRange, Kind, Need, Reply, Right, internal::Visible,
     store::rejection::Reason::StalePlan,

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use quorate_control::{
-    coordinator::HasStore,
     network::{PlannedReshape, Reshape, plan_reshape, planner_for_stored, reshaped_at},
     planner::PLANS_MAX,
 };

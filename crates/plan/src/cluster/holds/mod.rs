@@ -17,7 +17,7 @@ use quorate_core::{
             of_partition, ownership_options, serves_any, suspects,
         },
         replicas::promotable,
-        setting_table, status,
+        status,
         timing::{PATIENCE_MS, RETRY_MS, TICK_MS, backoff_ms},
         unsettled,
     },
@@ -109,7 +109,7 @@ impl Holds {
         holds.links = AvoidedLinks::of(state, now_ms);
         holds.find_failures(state, now_ms);
         holds.find_crash_loops(state, now_ms);
-        if is_enabled(state, setting_table(state).partition_mass_loss_limit) {
+        if is_enabled(state, state.settings().partition_mass_loss_limit) {
             holds.find_mass_losses(state, &unowned, now_ms);
             holds.find_outages(state, &unowned, now_ms);
         }

@@ -17,7 +17,6 @@ use quorate_core::{
             PROBATION_CRASHES, PartitionFacts, SUSPECT_CRASHES, Standing, active, is_enabled,
             lifetime, of_partitions_where, ownership_options,
         },
-        setting_table,
         timing::{PATIENCE_MS, WAIT_MS_MAX},
         unsettled,
     },
@@ -55,7 +54,7 @@ impl Holds {
         }
         let (suspects, mut prime) = (troubled(state, |it| it.crashes >= SUSPECT_CRASHES), vec![]);
         let mut blamed = BTreeSet::new();
-        let is_on = is_enabled(state, setting_table(state).partition_crash_backoff);
+        let is_on = is_enabled(state, state.settings().partition_crash_backoff);
         for network in suspects.chunk_by(|a, b| a.0.network == b.0.network) {
             blamed.extend(self.judge(state, network).map(|(id, ..)| id));
             if is_on && self.crashing.contains(&network[0].0.network) {

@@ -7,10 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
     Link, LinkId, LinkState, Name, State,
-    internal::{
-        link::{Trust, incoming, outgoing, troubled},
-        setting_table,
-    },
+    internal::link::{Trust, incoming, outgoing, troubled},
 };
 
 use super::usage::Usage;
@@ -35,7 +32,7 @@ pub(crate) struct AvoidedLinks {
 impl AvoidedLinks {
     /// Decides at `now_ms`.
     pub(crate) fn of(state: &State, now_ms: u64) -> Self {
-        if setting_table(state).partition_link_avoidance == 0 {
+        if state.settings().partition_link_avoidance == 0 {
             return Self::default();
         }
         let all = troubled(state).filter(|(id, _)| !id.is_local());

@@ -16,7 +16,6 @@ use quorate_core::{
     Permission, PlacedProcess, Precondition, Process, ProcessEdge, ProcessThroughput, Record,
     Resources, RestoreEpoch, Revision, Right, Role, Session, SessionId, Severity, Term, Test,
     Throughput, Token, Transaction, TransactionReply, Versioned, Worker, WorkerState,
-    internal::KINDS,
 };
 use quorate_proto::convert::{Consistency, Header, NetworkNumbers, ResumeToken, Start, WatchSpec};
 
@@ -36,7 +35,7 @@ pub(crate) fn revision() -> impl Strategy<Value = Revision> {
 }
 
 pub(crate) fn kind() -> impl Strategy<Value = Kind> {
-    select(KINDS.to_vec())
+    select(Kind::ALL.to_vec())
 }
 
 pub(crate) fn key() -> impl Strategy<Value = Key> {

@@ -4,7 +4,7 @@
 use quorate_core::{
     Grant, Holder, Load, LoadId, Owner, PartitionId, Pool, RequestAllocation, Tenant,
     fixtures::{accept, chain, empty_state, name, partition, register_worker, resources},
-    internal::{KINDS, watch::visited},
+    internal::watch::visited,
 };
 
 use super::{fold::view_of, *};
@@ -144,7 +144,8 @@ fn work(action: impl FnOnce()) -> u64 {
 
 /// Returns every condition with each kind, with the default kinds, and with all kinds.
 fn filters() -> Vec<Filter> {
-    let all: Vec<Kind> = KINDS.into_iter().chain([Kind::Route, Kind::Grant, Kind::Path]).collect();
+    let all: Vec<Kind> =
+        Kind::ALL.into_iter().chain([Kind::Route, Kind::Grant, Kind::Path]).collect();
     let kinds = all.iter().map(|kind| vec![*kind]).chain([Vec::new(), all.clone()]);
     let conditions = [
         Filter { worker: Some(name("own")), ..Filter::default() },

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_core::{AccountName, LoadId, fixtures, internal::KINDS};
+use quorate_core::{AccountName, LoadId, fixtures};
 use rand::{prelude::*, rngs::StdRng};
 
 use super::{
@@ -41,7 +41,7 @@ impl Request {
     fn any(random: &mut StdRng) -> Self {
         let share = pick(random, [0.0, 0.15, 0.5, 1.0]);
         let filter = Filter {
-            kinds: KINDS.into_iter().filter(|_| random.random_bool(share)).collect(),
+            kinds: Kind::ALL.into_iter().filter(|_| random.random_bool(share)).collect(),
             key_prefix: pick(random, ["", "", "", "", "n", "m/1"]).into(),
             network: random.random_bool(0.2).then(|| fixtures::name(pick(random, NETWORKS))),
             partition: random.random_bool(0.2).then(|| any_partition(random)),
@@ -253,7 +253,7 @@ fn a_companion_matches_wherever_its_parent_does() {
         for _ in 0..300 {
             coordinator.advance(random);
             let filter = Filter {
-                kinds: KINDS.into(),
+                kinds: Kind::ALL.into(),
                 key_prefix: "".into(),
                 ..Request::any(random).filter
             };

@@ -41,10 +41,10 @@ pub(super) async fn main(mut run: Run) {
 async fn acquire(run: &mut Run, session: &Session) -> Option<Lock> {
     let limit = run.draw(0..2_000);
     match run.random.random_range(0..6) {
-        0 => session.try_lock(LOCK).await.ok()?,
-        1 => session.lock_within(LOCK, limit).await.ok(),
-        2 => timeout(limit, session.lock(LOCK)).await.ok()?.ok(),
-        _ => session.lock(LOCK).await.ok(),
+        0 => session.try_lock_at(LOCK).await.ok()?,
+        1 => session.lock_at_within(LOCK, limit).await.ok(),
+        2 => timeout(limit, session.lock_at(LOCK)).await.ok()?.ok(),
+        _ => session.lock_at(LOCK).await.ok(),
     }
 }
 

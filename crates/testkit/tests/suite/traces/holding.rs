@@ -32,13 +32,13 @@ async fn lock_queue() {
     let holder = first.open_session(SessionOptions::default()).await.unwrap();
     let waiter = second.open_session(SessionOptions::default()).await.unwrap();
     let recording = stage.cluster.record();
-    let lock = holder.lock("lock").await.unwrap();
+    let lock = holder.lock_at("lock").await.unwrap();
     recording.note(stage.program.id(), format!("holds the lock in epoch {}", lock.epoch()));
     let release = async {
         sleep(SECOND / 2).await;
         lock.release().await.unwrap();
     };
-    let (lock, ()) = tokio::join!(waiter.lock("lock"), release);
+    let (lock, ()) = tokio::join!(waiter.lock_at("lock"), release);
     recording.note(other.id(), format!("holds the lock in epoch {}", lock.unwrap().epoch()));
     let names = [stage.names(), vec![(other.id(), "waiter")]].concat();
     let topics = ["Transaction", "Range", "Watch", "Delete", "apply"];

@@ -137,9 +137,7 @@ impl ServerOptions {
         };
         let acceptor = match certificates {
             None => Acceptor::plain(),
-            Some(it) => {
-                Acceptor::of_anybody(Mode::Tls, it.clone()).map_err(Failure::retry)?.monitored()
-            }
+            Some(it) => Acceptor::of_anybody(Mode::Tls, it.clone()).map_err(Failure::retry)?,
         };
         let sockets = TcpListenerStream::new(listener).map_ok(|socket| (socket, ()));
         Ok(Incoming(acceptor.accept_all(sockets, HANDSHAKES_MAX).boxed()))

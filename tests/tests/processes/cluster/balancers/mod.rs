@@ -66,7 +66,7 @@ async fn hold_locks(cluster: &Cluster) -> Result<(Vec<Proxy>, Vec<Holder>)> {
             let margin = Some(SessionOptions::default().ttl / 4);
             let session =
                 client.open_session(SessionOptions { margin, ..Default::default() }).await?;
-            let lock = session.lock(&format!("lock{}", holders.len())).await?;
+            let lock = session.lock_at(&format!("lock{}", holders.len())).await?;
             holders.push(Holder { kind, client, lock, _session: session });
         }
         proxies.push(proxy);
@@ -144,7 +144,7 @@ async fn watches_beyond_a_proxys_stream_limit_delay_no_call() -> Result<()> {
         soon("all watches open", try_join_all(watches.iter_mut().map(Watch::next))).await?;
 
         let session = client.open_session(SessionOptions::default()).await?;
-        session.lock("lock").await?.release().await?;
+        session.lock_at("lock").await?.release().await?;
         let written = client.put("key", "value").await?.revision();
         let followed = try_join_all(watches.iter_mut().map(|watch| follow(watch, written)));
         for revisions in soon("the watches follow", followed).await? {

@@ -7,6 +7,62 @@ use super::{Asked, Script};
 
 #[async_trait]
 impl partition::PartitionService for Script {
+    async fn heartbeat(
+        &self,
+        _: Request<v1::HeartbeatRequest>,
+    ) -> Result<Response<v1::HeartbeatResponse>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
+    async fn get_shard_set(
+        &self,
+        _: Request<v1::GetShardSetRequest>,
+    ) -> Result<Response<v1::GetShardSetResponse>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
+    async fn list_shard_sets(
+        &self,
+        _: Request<v1::ListShardSetsRequest>,
+    ) -> Result<Response<v1::ListShardSetsResponse>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
+    async fn list_routes(
+        &self,
+        _: Request<v1::ListRoutesRequest>,
+    ) -> Result<Response<v1::ListRoutesResponse>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
+    async fn create_shard_set(
+        &self,
+        _: Request<v1::CreateShardSetRequest>,
+    ) -> Result<Response<v1::ChangeShardSetResponse>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
+    async fn update_shard_set(
+        &self,
+        _: Request<v1::UpdateShardSetRequest>,
+    ) -> Result<Response<v1::ChangeShardSetResponse>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
+    async fn resize_shard_set(
+        &self,
+        _: Request<v1::ResizeShardSetRequest>,
+    ) -> Result<Response<v1::ChangeShardSetResponse>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
+    async fn delete_shard_set(
+        &self,
+        _: Request<v1::DeleteShardSetRequest>,
+    ) -> Result<Response<v1::ChangeShardSetResponse>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
     async fn list(
         &self,
         request: Request<v1::ListPartitionsRequest>,

@@ -25,7 +25,7 @@ enum Fault {
 /// Holds a lock with the default TTL, and reads and writes every two seconds. Returns the member that responded first.
 async fn hold(client: Client, number: usize) -> MemberId {
     let session = client.open_session(SessionOptions::default()).await.unwrap();
-    let lock = session.lock(&format!("lock{number}")).await.unwrap();
+    let lock = session.lock_at(&format!("lock{number}")).await.unwrap();
     let key = format!("key{number}");
     let first = client.get(key.clone()).await.unwrap().header.member_id;
     let mut options = only_entries(Start::Now);

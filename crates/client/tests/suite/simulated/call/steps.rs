@@ -109,7 +109,7 @@ async fn a_free_lock_takes_one_write() {
     let in_session = async |far: &Far| {
         let client = far.client(far.leader).await;
         let session = client.open_session(SessionOptions::default()).await.unwrap();
-        timed(session.lock("lock")).await
+        timed(session.lock_at("lock")).await
     };
     assert_eq!(steps(in_session).await, [2, 1]);
 
@@ -129,11 +129,11 @@ async fn a_handoff_takes_one_write_however_long_the_queue_is() {
     let slowest = async |far: &Far| {
         let client = far.client(far.leader).await;
         let session = client.open_session(SessionOptions::default()).await.unwrap();
-        let mut held = session.lock("lock").await.unwrap();
+        let mut held = session.lock_at("lock").await.unwrap();
         let mut waiters = Vec::new();
         for _ in 0..4 {
             let session = session.clone();
-            waiters.push(tokio::spawn(async move { session.lock("lock").await.unwrap() }));
+            waiters.push(tokio::spawn(async move { session.lock_at("lock").await.unwrap() }));
             sleep(SETTLE).await;
         }
 

@@ -30,7 +30,7 @@ async fn a_lock_has_one_holder_and_growing_epochs_across_leader_changes() {
         tokio::spawn(async move {
             let session = client.open_session(SessionOptions::default()).await.unwrap();
             for _ in 0..10 {
-                let lock = session.lock("locks/one").await.unwrap();
+                let lock = session.lock_at("locks/one").await.unwrap();
                 assert!(!busy.swap(true, Ordering::SeqCst), "two clients hold the lock");
                 let before = last.lock().replace(lock.epoch());
                 assert!(before.is_none_or(|before| before < lock.epoch()), "epochs grow");
@@ -60,10 +60,10 @@ async fn an_isolated_holder_loses_its_lock_before_the_next_one_gets_it() {
     let (program, ttl) = (cluster.program(), SessionOptions::default().ttl);
     let cut_off = program.client();
     let session = cut_off.open_session(SessionOptions::default()).await.unwrap();
-    let lock = session.lock("locks/one").await.unwrap();
+    let lock = session.lock_at("locks/one").await.unwrap();
     let other = cluster.client().open_session(SessionOptions::default()).await.unwrap();
     let waiting = tokio::spawn(async move {
-        let lock = other.lock("locks/one").await.unwrap();
+        let lock = other.lock_at("locks/one").await.unwrap();
         (Instant::now(), lock)
     });
     sleep(ttl).await;
@@ -95,22 +95,22 @@ async fn a_held_lock_excludes_others_until_its_key_is_deleted_or_its_session_is_
     let client = cluster.client();
     let open = || client.open_session(SessionOptions::default());
     let (first, second) = (open().await.unwrap(), open().await.unwrap());
-    let lock: Lock = first.try_lock("locks/a").await.unwrap().expect("the lock is free");
-    assert!(first.try_lock("locks/a").await.unwrap().is_none(), "not twice by one session");
-    assert!(second.try_lock("locks/a").await.unwrap().is_none());
-    let within = second.lock_within("locks/a", Duration::from_millis(200)).await;
+    let lock: Lock = first.try_lock_at("locks/a").await.unwrap().expect("the lock is free");
+    assert!(first.try_lock_at("locks/a").await.unwrap().is_none(), "not twice by one session");
+    assert!(second.try_lock_at("locks/a").await.unwrap().is_none());
+    let within = second.lock_at_within("locks/a", Duration::from_millis(200)).await;
     assert!(matches!(within, Err(LockError::Timeout)), "{within:?}");
     assert_eq!(client.count(entries("locks/a/")).await.unwrap().value, 1, "nobody else queues");
-    assert!(second.try_lock("locks").await.unwrap().is_some(), "locks/a is a different lock");
+    assert!(second.try_lock_at("locks").await.unwrap().is_some(), "locks/a is a different lock");
 
     client.delete(lock.key()).await.unwrap();
     assert_eq!(soon("the lock is lost", lock.lost()).await, LockLoss::Removed);
     assert!(!lock.is_held() && first.is_valid());
 
     // Closing a session releases its locks.
-    let held = first.lock("locks/b").await.unwrap();
+    let held = first.lock_at("locks/b").await.unwrap();
     let waiting =
-        tokio::spawn(async move { second.lock("locks/b").await.map(|lock| lock.epoch()) });
+        tokio::spawn(async move { second.lock_at("locks/b").await.map(|lock| lock.epoch()) });
     first.close().await.unwrap();
     assert_eq!(held.lost().await, LockLoss::Session(SessionLoss::Closed));
     let epoch = soon("the waiter gets the lock", waiting).await.unwrap().unwrap();
@@ -121,10 +121,10 @@ async fn a_held_lock_excludes_others_until_its_key_is_deleted_or_its_session_is_
 async fn an_election_has_one_leader_and_observers_see_its_value() {
     let cluster = SimCluster::serving(3).await;
     let client = cluster.client();
-    let mut seen = client.watch_leader("elections/x");
+    let mut seen = client.watch_leader_at("elections/x");
     assert_eq!(seen.next().await.unwrap(), None);
     let first = client.open_session(SessionOptions::default()).await.unwrap();
-    let leadership = first.campaign("elections/x", "one").await.unwrap();
+    let leadership = first.campaign_at("elections/x", "one").await.unwrap();
     let observed = seen.next().await.unwrap().expect("a leader");
     assert_eq!((&observed.value[..], observed.epoch), (&b"one"[..], leadership.epoch()));
     leadership.proclaim("uno").await.unwrap();
@@ -132,15 +132,15 @@ async fn an_election_has_one_leader_and_observers_see_its_value() {
 
     let second = cluster.client().open_session(SessionOptions::default()).await.unwrap();
     let candidate = tokio::spawn(async move {
-        let leadership = second.campaign("elections/x", "two").await.unwrap();
+        let leadership = second.campaign_at("elections/x", "two").await.unwrap();
         (second, leadership)
     });
     leadership.resign().await.unwrap();
     let (second, next) = soon("the second candidate leads", candidate).await.unwrap();
     assert!(next.epoch() > observed.epoch);
-    assert_eq!(&client.leader("elections/x").await.unwrap().unwrap().value[..], b"two");
+    assert_eq!(&client.leader_at("elections/x").await.unwrap().unwrap().value[..], b"two");
     second.close().await.unwrap();
-    assert_eq!(client.leader("elections/x").await.unwrap(), None);
+    assert_eq!(client.leader_at("elections/x").await.unwrap(), None);
     let error = next.proclaim("late").await.unwrap_err();
     assert_eq!(error.reason(), Some(Reason::PreconditionFailed));
 }
@@ -153,13 +153,13 @@ async fn a_lock_that_is_dropped_during_an_outage_is_released_after_it() {
     // The session outlasts the outage, and the outage outlasts a call's timeout.
     let options = SessionOptions::new(Duration::from_secs(30));
     let session = program.client().open_session(options).await.unwrap();
-    let lock = session.lock("locks/one").await.unwrap();
+    let lock = session.lock_at("locks/one").await.unwrap();
     program.isolate();
     drop(lock);
     sleep(Duration::from_secs(8)).await;
     program.heal();
     let other = cluster.client().open_session(SessionOptions::default()).await.unwrap();
-    soon("the lock is free", other.lock("locks/one")).await.unwrap();
+    soon("the lock is free", other.lock_at("locks/one")).await.unwrap();
     assert!(session.is_valid(), "the lock was freed by the end of its session");
 }
 
@@ -168,11 +168,11 @@ async fn a_waiter_whose_entry_was_deleted_does_not_succeed_the_holder() {
     let cluster = SimCluster::serving(3).await;
     let client = cluster.client();
     let session = client.open_session(SessionOptions::default()).await.unwrap();
-    let holder = session.lock("locks/one").await.unwrap();
+    let holder = session.lock_at("locks/one").await.unwrap();
     let mut waiters = Vec::new();
     for _ in 0..2 {
         let session = session.clone();
-        waiters.push(tokio::spawn(async move { session.lock("locks/one").await }));
+        waiters.push(tokio::spawn(async move { session.lock_at("locks/one").await }));
         sleep(Duration::from_secs(1)).await;
     }
 

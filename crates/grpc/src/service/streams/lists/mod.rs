@@ -22,7 +22,6 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use prost::Message;
-use quorate_control::coordinator::HasStore as _;
 use quorate_core::{
     KeyRange, Need, Revision, State,
     internal::{Visible, rewound},

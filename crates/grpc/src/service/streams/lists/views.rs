@@ -3,7 +3,6 @@
 use std::{collections::BTreeSet, mem::take};
 
 use prost::Message as _;
-use quorate_control::coordinator::HasStore as _;
 use quorate_core::{
     AllocationId, Filter, Key, Name, PartitionId, Record, RecordValue as _, State,
     internal::view::{View, shard_of_key},

@@ -1,7 +1,7 @@
 //! The requests that aim at `payroll`, and who may make each. `payroll` finally sends its own in this order, so
 //! those that destroy something come last.
 
-use quorate_core::{Epoch, Kind, internal::KINDS};
+use quorate_core::{Epoch, Kind};
 use serde_json::{Value, json};
 
 use self::Access::{Accounts, Filtered, Operators, Owner, Public};
@@ -49,7 +49,7 @@ macro_rules! rows {
 pub(super) use rows;
 
 pub(super) fn all(world: &World) -> Vec<Row> {
-    let kinds = KINDS.into_iter().flat_map(of_kind);
+    let kinds = Kind::ALL.into_iter().flat_map(of_kind);
     let parts = [
         of_cluster(),
         of_watches(),
@@ -123,7 +123,7 @@ fn of_cluster() -> Vec<Row> {
 fn of_watches() -> Vec<Row> {
     // The changes of `wb` name their author.
     let kinds: Vec<_> =
-        KINDS.into_iter().filter(|it| *it != Kind::Worker).map(Kind::as_str).collect();
+        Kind::ALL.into_iter().filter(|it| *it != Kind::Worker).map(Kind::as_str).collect();
     rows! {
         Accounts "watch" { "from_revision": 1, "with_previous": true, "filter": { "kinds": kinds } }
         Owner "watch" { "from_revision": 1, "filter": { "kinds": ["entry"], "key_prefix": "payroll/" } }
