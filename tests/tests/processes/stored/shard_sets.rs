@@ -80,8 +80,8 @@ fn a_released_resize_finishes_and_keeps_its_pin() -> Result<()> {
 fn a_backup_keeps_the_options_the_pin_and_the_resize_of_shard_sets() -> Result<()> {
     Release::each(Release::WITH_HEARTBEATS, |release| {
         let member = SHARD_SETS.restore(release)?;
-        assert_eq!(pinned(&member)?, ["carts/0"]);
         finish_resize(&member)?;
+        assert_eq!(pinned(&member)?.len(), 2, "both children of the pinned shard are pinned");
 
         let mut first = HeartbeatWorker::resume(&member, "first")?;
         let response = first.beat(&member, &[])?;

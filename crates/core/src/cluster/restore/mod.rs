@@ -13,7 +13,7 @@ pub(crate) mod leases;
 pub(crate) mod switch;
 pub(crate) mod writes;
 
-use std::sync::Arc;
+use std::{mem, sync::Arc};
 
 use crate::{
     base::key::Kind,
@@ -46,13 +46,24 @@ impl State {
     /// members, and has no history. The identity's restore epoch must be larger than this state's.
     #[must_use]
     pub fn restored(mut self, identity: Identity) -> Self {
-        let mut changes = end_all_sessions(&self);
+        let mut draft = end_all_sessions(&self);
+        let policies = mem::take(&mut draft.policies);
+        let mut changes = draft.into_changes();
         let members = self.records().filter(|(key, _)| key.kind == Kind::Member);
         changes.extend(
             members.map(|(key, record)| Change::new(key.clone(), None, Some(Arc::clone(record)))),
         );
         for change in changes {
             self.replace(in_place(change));
+        }
+        // A shard that loses its owner during a resize splits, and its children inherit its pin. The draft's
+        // other policy facts would blame the workers for the end of their sessions.
+        for (id, record) in policies {
+            let mut kept = self.policy_record(&id).cloned().unwrap_or_default();
+            if kept.partition.pinned.is_none() && record.partition.pinned.is_some() {
+                kept.partition.pinned = record.partition.pinned;
+                self.set_policy(&id, kept);
+            }
         }
         self.forget_reports();
         self.forget_session_policies();

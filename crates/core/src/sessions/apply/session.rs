@@ -107,15 +107,15 @@ pub(crate) fn require(draft: &Draft<'_>, id: SessionId) -> Result<(), Rejection>
     if draft.get(&Key::session(id)).is_some() { Ok(()) } else { Err(expired(id)) }
 }
 
-/// Returns the changes that would end every session.
-pub(crate) fn end_all(state: &State) -> Vec<Change> {
+/// Returns a draft in which every session has ended.
+pub(crate) fn end_all(state: &State) -> Draft<'_> {
     let mut draft = Draft::new(state);
     for (id, _) in state.sessions() {
         end(&mut draft, id, Ending::Stopped);
     }
     connection::update_statuses(&mut draft);
     standbys::settle(&mut draft);
-    draft.into_changes()
+    draft
 }
 
 /// Ends a session and everything that it holds.
