@@ -13,7 +13,10 @@ use quorate_replica::{
     rejoin,
     restore::internal::{Numbering, Options, Prober, Survivor, SurvivorError},
 };
-use quorate_storage::OpenError;
+use quorate_storage::{
+    BackupPieces, OpenError,
+    internal::{DataDir, holds_member},
+};
 use serde::Serialize;
 
 use super::{Context, config::load, snapshot::RestoredRow};
@@ -164,6 +167,22 @@ pub(super) async fn open(dir: &Path) -> Result<Survivor, Failure> {
         return Err(Failure::rejected(message).hint(AS_OWNER));
     }
     Survivor::open(dir).await.map_err(|error| explain(dir, &error))
+}
+
+/// Reads the data directory of a stopped coordinator as a backup. A directory that opening would convert is read from a
+/// temporary copy, so that its own release can still start on it.
+pub(super) async fn back_up(dir: &Path) -> Result<BackupPieces, Failure> {
+    if root_problem(dir).is_none() && holds_member(dir).unwrap_or(false) {
+        let failed = |error: OpenError| explain(dir, &error.into());
+        let locked = DataDir::lock(dir).map_err(failed)?;
+        if locked.needs_conversion() {
+            let copy = tempfile::tempdir().map_err(|error| failed(error.into()))?;
+            locked.copy_to(copy.path()).map_err(|error| failed(error.into()))?;
+            let survivor = Survivor::open(copy.path()).await;
+            return Ok(survivor.map_err(|error| explain(dir, &error))?.into_backup());
+        }
+    }
+    Ok(open(dir).await?.into_backup())
 }
 
 /// Warns if root is about to create files in another user's directory. That is no error, since the

@@ -57,7 +57,7 @@ impl Source {
             if !context.output.is_json() {
                 output::note(&format!("reading the data directory {}", dir.display()));
             }
-            return Ok(Self::Directory(recover::open(&dir).await?.into_backup().into()));
+            return Ok(Self::Directory(recover::back_up(&dir).await?.into()));
         }
         let call = context.client()?.save_snapshot().consistency(args.consistency);
         Ok(Self::Cluster(call.await.map_err(|error| context.explain(&error))?.value.into()))

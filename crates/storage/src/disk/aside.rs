@@ -91,6 +91,20 @@ impl DataDir {
         &self.dir
     }
 
+    /// Returns whether opening the directory would convert it, after which its release may no longer read it.
+    #[must_use]
+    pub fn needs_conversion(&self) -> bool {
+        self.dir.join(super::STATE).is_dir()
+    }
+
+    /// Copies the directory's contents to `to`.
+    ///
+    /// # Errors
+    /// Fails on an I/O error.
+    pub fn copy_to(&self, to: &Path) -> io::Result<()> {
+        with_path_context(to, || super::locked::copy(&self.dir, to))
+    }
+
     /// Moves the data, and the `other` files, into a new subdirectory `removed-N`, and returns its
     /// path. Returns `None` if there is nothing to move.
     ///

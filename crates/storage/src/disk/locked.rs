@@ -220,7 +220,7 @@ fn lock_files(dir: &Path, names: &[String]) -> io::Result<Option<Vec<File>>> {
     Ok(Some(locks))
 }
 
-fn copy(from: &Path, to: &Path) -> io::Result<()> {
+pub(super) fn copy(from: &Path, to: &Path) -> io::Result<()> {
     private::create_dir_all(to)?;
     for entry in fs::read_dir(from)? {
         let entry = entry?;

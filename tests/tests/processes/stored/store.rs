@@ -83,6 +83,21 @@ fn a_released_backup_is_restored() -> Result<()> {
     })
 }
 
+#[test]
+fn an_offline_backup_leaves_a_directory_of_the_first_layout_unconverted() -> Result<()> {
+    let member = Member::prepare()?;
+    unpack_data(Release::ALL[0], &member)?;
+    let files = ["durability", "journal", "log/db", "state/db"];
+    let read = || files.map(|file| fs::read(member.folder().join(DATA).join(file)).ok());
+    let before = read();
+    assert!(before.iter().all(Option::is_some));
+
+    member.succeed(&format!("snapshot save --data-dir {DATA} {BACKUP}"))?;
+    assert!(read() == before, "the old release could no longer open its data");
+    member.succeed(&format!("snapshot inspect {BACKUP}"))?;
+    Ok(())
+}
+
 /// Compares the feature level and the state hash of a data directory with the `status` in `list`.
 ///
 /// A coordinator raises the level and writes by itself soon after its start, which changes the hash. So
