@@ -160,11 +160,11 @@ fn each_command_gets_a_higher_fencing_token() {
 fn a_unit_that_looks_like_a_range_is_rejected() {
     let cluster = Cluster::start();
     let create = |units| cluster.run(&["pool", "create", "gpus", "--capacity", units]);
-    create("gpu=[0..3]").fails(2, &["0..3 is not a valid unit of gpu", "[0,1,2,3]"]);
-    create("gpu=[0-3]").fails(2, &["0-3 is not a valid unit of gpu"]);
+    create("gpu=[0..3]").fails(2, &["the range 0..3 is not expanded", "[0,1,2,3]"]);
+    create("gpu=[0-3,5]").fails(2, &["the range 0-3 is not expanded"]);
     assert!(cluster.json(&["pool", "list"]).is_empty());
 
-    create("gpu=[a-0,a-1]").text(0);
+    create("gpu=[0-0,0-1,a-2]").text(0);
     cluster.run(&["pool", "set", "gpus", "--capacity", "gpu=[0-3]"]).fails(2, &["0-3"]);
 }
 

@@ -202,20 +202,33 @@ fn capacity(text: &str) -> Result<PoolChange, String> {
                 "{name} is a quantity: list the units under another name, such as core=[0,1]"
             ));
         }
-        if list
-            .split_once('-')
-            .is_some_and(|(from, to)| from.parse::<u16>().and(to.parse::<u16>()).is_ok())
-        {
+        let units: Vec<_> =
+            list.split(',').map(str::trim).filter(|it| !it.is_empty()).map(String::from).collect();
+        if let Some(range) = range_among(&units) {
             return Err(format!(
-                "{name}: a range is not expanded; list each unit, such as [0,1,2]"
+                "{name}: the range {range} is not expanded; list each unit, such as [0,1,2,3]"
             ));
         }
-        change.units.insert(
-            resource,
-            list.split(',').map(str::trim).filter(|it| !it.is_empty()).map(String::from).collect(),
-        );
+        change.units.insert(resource, units);
     }
     Ok(change)
+}
+
+/// Returns a unit that was meant as a range, such as `0-3`. Beside a unit such as `0-0`, which cannot be one, pairs
+/// of numbers are names: a device and its slice, for example.
+fn range_among(units: &[String]) -> Option<&str> {
+    let mut first = None;
+    for unit in units {
+        let Some((from, to)) = unit.split_once("..").or_else(|| unit.split_once('-')) else {
+            continue;
+        };
+        match (from.parse::<u16>(), to.parse::<u16>()) {
+            (Ok(from), Ok(to)) if from < to => first = first.or(Some(unit.as_str())),
+            (Ok(_), Ok(_)) => return None,
+            _ => {}
+        }
+    }
+    first
 }
 
 /// What to do with allocations.

@@ -16,7 +16,6 @@ use serde::Serialize;
 use super::{Context, follow, views};
 use crate::{
     args::{AllocationCommand, AllocationRequest, Follow, PoolCommand},
-    failure::Failure,
     output::pools::UnitsPoolRow,
 };
 
@@ -52,30 +51,12 @@ pub(super) async fn run_allocation(context: &Context, command: AllocationCommand
 }
 
 async fn create(context: &Context, name: &Name, settings: &PoolChange) -> Result<()> {
-    reject_ranges(settings)?;
     let client = context.client()?;
     let created = client.pool(name.as_str()).create(settings).await;
     saved(context, name, created.map_err(|error| context.explain(&error))?.revision().get())
 }
 
-/// Rejects units that look like ranges, each of which would be one unit with that name.
-fn reject_ranges(change: &PoolChange) -> Result<(), Failure> {
-    let is_range = |unit: &&String| {
-        let ends = unit.split_once("..").or_else(|| unit.split_once('-'));
-        ends.is_some_and(|(from, to)| from.parse::<u16>().and(to.parse::<u16>()).is_ok())
-    };
-    for (resource, units) in &change.units {
-        if let Some(unit) = units.iter().find(is_range) {
-            let message =
-                format!("{unit} is not a valid unit of {resource}: ranges are not supported");
-            return Err(Failure::usage(message).hint("list each unit, such as [0,1,2,3]"));
-        }
-    }
-    Ok(())
-}
-
 async fn set(context: &Context, name: &Name, change: &PoolChange) -> Result<()> {
-    reject_ranges(change)?;
     let call = context.client()?.pool(name.as_str()).set(change);
     saved(context, name, call.await.map_err(|error| context.explain(&error))?.revision().get())
 }
