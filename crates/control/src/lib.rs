@@ -14,7 +14,6 @@
 //! | `planner` | runs planning jobs outside consensus, a bounded number at a time |
 //! | `network` | planning of networks, splits and merges |
 //! | `coordinator` | [`Coordinator`](coordinator::Coordinator): a store with a planner and counters |
-//! | `compat` | adapters for released APIs, and deprecated names |
 //! | `controller` | the leader's controllers, which share one reconcile loop |
 //! | `health` | health checks, alerts and the log of events |
 //! | `start` | starts all of this on a replica |

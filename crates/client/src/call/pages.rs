@@ -1,9 +1,9 @@
 //! Reads a list in pages at one revision (`ListService`), and joins them.
 //!
 //! Each page is a call with its own retries, so a listing continues on another coordinator. If its
-//! revision expires, it restarts. The list's own RPC is the fallback
-//! for a listing that keeps expiring. If that RPC needs several calls and the store changes between
-//! them, the list comes from the snapshot of a watch (`snapshot_read`).
+//! revision expires, it restarts. The list's own RPC is the fallback for a listing that keeps
+//! expiring. If that RPC needs several calls and the store changes between them, the
+//! list comes from the snapshot of a watch (`snapshot_read`).
 //!
 //! Invariant: a result never has items of two revisions.
 

@@ -108,15 +108,7 @@ impl ControllerName {
             Self::Assigner => &HoldReason::ALL[..1],
             Self::ConnectionManager | Self::Distributor => &HoldReason::ALL[..2],
             Self::Scaler | Self::Partitioner | Self::Janitor => &HoldReason::ALL[..3],
-            Self::Balancer => &[
-                HoldReason::NotLeading,
-                HoldReason::Disabled,
-                HoldReason::Maintenance,
-                HoldReason::UnderWay,
-                HoldReason::Cooldown,
-                HoldReason::WorkerBackoff,
-                HoldReason::AwaitingWorkers,
-            ],
+            Self::Balancer => &HoldReason::ALL,
         }
     }
 }
@@ -148,9 +140,16 @@ pub enum HoldReason {
 }
 
 impl HoldReason {
-    /// The reasons of the first release. [`ControllerName::hold_reasons`] has all.
-    pub const ALL: [Self; 4] =
-        [Self::NotLeading, Self::Disabled, Self::Maintenance, Self::UnderWay];
+    /// All reasons. Those that more controllers can have come first.
+    pub const ALL: [Self; 7] = [
+        Self::NotLeading,
+        Self::Disabled,
+        Self::Maintenance,
+        Self::UnderWay,
+        Self::Cooldown,
+        Self::WorkerBackoff,
+        Self::AwaitingWorkers,
+    ];
 
     /// Returns the label used in metrics.
     #[must_use]

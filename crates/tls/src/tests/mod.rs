@@ -77,21 +77,6 @@ async fn meet(
 }
 
 #[tokio::test]
-async fn released_programs_still_get_the_variant_that_they_match_on() {
-    let (dir, ca) = (tempfile::tempdir().unwrap(), authority("cluster"));
-    let node = Certificates::open(write(dir.path(), "node", &[&ca], &member(&ca, "n"))).unwrap();
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let uri = format!("http://{}", listener.local_addr().unwrap()).parse().unwrap();
-    let acceptor = Acceptor::of_anybody(Mode::Tls, node.clone()).unwrap();
-    let mut connector =
-        Connector::secured(HttpConnector::new(), node, &Expected::Host, DAY).unwrap();
-    let accept = async { acceptor.accept(listener.accept().await.unwrap().0).await };
-    let (accepted, connected) = tokio::join!(accept, connector.call(uri));
-    assert!(matches!(accepted.unwrap().stream, crate::Stream::Tls(_)));
-    assert!(matches!(connected.unwrap().into_inner(), crate::Stream::Tls(_)));
-}
-
-#[tokio::test]
 async fn two_sides_of_one_authority_know_each_other_by_name() {
     let dir = tempfile::tempdir().unwrap();
     let ca = authority("cluster");

@@ -105,8 +105,7 @@ fn a_forming_cluster_names_the_members_that_it_waits_for() {
         (rows[0]["role"] == "forming").then_some((code, rows, said))
     });
     assert_eq!(code, Some(4));
-    let missing =
-        format!("coordinator 2 at {} and coordinator 3 at {}", addresses[1][1], addresses[2][1]);
+    let missing = format!("member 2 at {} and member 3 at {}", addresses[1][1], addresses[2][1]);
     assert_eq!(
         (&rows[0]["member_id"], &rows[0]["waits_for"]),
         (&1.into(), &missing.clone().into())

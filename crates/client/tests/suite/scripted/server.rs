@@ -221,6 +221,7 @@ impl Coordinator {
 
 fn routes(script: &Arc<Script>) -> Routes {
     Routes::new(store::StoreServiceServer::from_arc(script.clone()))
+        .add_service(v1::list_service_server::ListServiceServer::from_arc(script.clone()))
         .add_service(watch::WatchServiceServer::from_arc(script.clone()))
         .add_service(network::NetworkServiceServer::from_arc(script.clone()))
         .add_service(partition::PartitionServiceServer::from_arc(script.clone()))
@@ -280,6 +281,17 @@ impl Script {
     }
 }
 
+/// Every listing expires, so that clients fall back to the list's own RPC, which takes a step.
+#[async_trait]
+impl v1::list_service_server::ListService for Script {
+    async fn page(
+        &self,
+        _: Request<v1::ListPageRequest>,
+    ) -> Result<Response<v1::ListPageResponse>, Status> {
+        Err(quorate_proto::ErrorDetails::new(quorate_proto::Reason::Compacted, "expired").into())
+    }
+}
+
 #[async_trait]
 impl store::StoreService for Script {
     type PipelineStream = stream::BoxStream<'static, Result<v1::PipelineResponse, Status>>;
@@ -288,7 +300,9 @@ impl store::StoreService for Script {
         &self,
         _: Request<v1::TimelineRequest>,
     ) -> Result<Response<v1::TimelineResponse>, Status> {
-        Err(Status::unimplemented(""))
+        let revision = (*self.revision.lock()).max(1);
+        let revisions = vec![v1::AppliedRevision { revision, age_us: u64::MAX }];
+        Ok(Response::new(v1::TimelineResponse { header: Some(header(revision)), revisions }))
     }
 
     /// Refused, so that each call is a unary RPC and takes one step.

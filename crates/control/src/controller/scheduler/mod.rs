@@ -27,8 +27,8 @@
 //! and operations and holds read only the partitions that are unowned, moving or in trouble (`core::policy::active`).
 //!
 //! Invariants: operations and gates derive from the state, so a new leader continues them. Only this loop admits, and only
-//! once it knows the outcome of its earlier commands, so no place is given twice. In the history and in metrics it has its
-//! released name, "assigner".
+//! once it knows the outcome of its earlier commands, so no place is given twice. In the history and in metrics it is
+//! called "assigner".
 
 mod deadlines;
 mod grants;

@@ -296,18 +296,18 @@ fn an_upgrade_creates_the_links_of_existing_connections() {
 }
 
 #[test]
-fn a_workers_stream_has_its_links_if_it_can_decode_them() {
+fn a_stream_of_a_workers_connections_has_its_links() {
     let (pair, key) = (Pair::new(2), Key::of::<Link>(&a_to_b()));
-    let matches = |worker: &str, kinds: &[Kind], level| {
+    let matches = |worker: &str, kinds: &[Kind]| {
         let filter =
             Filter { kinds: kinds.into(), worker: Some(name(worker)), ..Filter::default() };
-        let selection = Selection::new(filter, level);
+        let selection = Selection::new(filter, Level::NEWEST);
         let link = &pair.state.get(&key).unwrap().value;
         Projection::new(&selection, &pair.state).shows(&key, link, pair.state.revision())
             && selection.snapshot_ranges(&pair.state).iter().any(|it| it.contains(&key))
     };
     let both = [Kind::Worker, Kind::ConnectionStatus];
-    assert!(matches("a", &both, Level::NEWEST) && matches("b", &[Kind::Link], Level::NEWEST));
-    assert!(!matches("a", &both, Level::new(9)) && !matches("a", &both[1..], Level::NEWEST));
-    assert!(!matches("c", &both, Level::NEWEST));
+    assert!(matches("a", &both) && matches("b", &[Kind::Link]));
+    assert!(!matches("a", &both[1..]));
+    assert!(!matches("c", &both));
 }

@@ -107,7 +107,7 @@ fn the_survivor_with_the_newest_log_is_named_and_another_is_refused() {
     let status = format!("quorate status --endpoints {},{}", site.client(1), site.client(4));
     until_blocking("both respond", || {
         let mut asked = site.start(&status);
-        asked.code() == Some(4) && asked.stderr().contains("recover member")
+        asked.code() == Some(4) && asked.stderr().contains("recover coordinator")
     });
     let rows = site.succeed(&format!("{status} --output json || true"));
     let rows = rows.lines().map(|line| serde_json::from_str::<serde_json::Value>(line).unwrap());

@@ -1,4 +1,4 @@
-//! Listings with empty pages, expired tokens, and coordinators without `ListService`.
+//! Listings with empty pages and expired tokens.
 
 use std::collections::VecDeque;
 
@@ -75,7 +75,7 @@ async fn an_expired_listing_restarts_and_an_empty_page_does_not_end_it() {
 }
 
 #[tokio::test(crate = "simulated")]
-async fn a_coordinator_without_the_list_service_is_paged_by_key() {
+async fn a_listing_that_keeps_expiring_is_paged_by_key() {
     let steps = [range(1, &["a"], true), range(1, &["b"], false)].map(Step::Range);
     let coordinator = Coordinator::new(steps);
     assert_eq!(all_keys(coordinator.endpoint()).await, (1, "ab".to_owned()));
