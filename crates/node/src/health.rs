@@ -26,3 +26,5 @@
 pub use quorate_control::health::{
     Checks, Finding, Findings, HealthCheck, HealthContext, Pace, Recovery, Scope,
 };
+pub use quorate_replica::members::{MemberInfo, Standing};
+pub use quorate_storage::Mark;

@@ -39,6 +39,8 @@ pub use node::Fault;
 pub use node::Node;
 #[doc(hidden)]
 pub use node::internal;
+pub use quorate_replica::bootstrap::BootstrapError;
+pub use quorate_storage::{Fatal, OpenError};
 #[doc(hidden)]
 pub use replica::Replica;
 pub use replica::{Environment, StartError};

@@ -250,6 +250,7 @@ impl Node {
     }
 
     /// Returns the handle for reading and writing in this process, without gRPC.
+    #[doc(hidden)]
     #[must_use]
     pub fn coordinator(&self) -> &Coordinator {
         &self.coordinator

@@ -2,5 +2,6 @@
 
 pub use quorate_plan::{
     Assignment, BalanceStrategy, DuplicateStrategy, Edge, MalformedAssignment, NetworkView,
-    PartitionRequest, Seed, Strategies, StrategyFailure,
+    NoPlace, PartitionRequest, Seed, Strategies, StrategyFailure, Tag, TagKey, UnknownStrategy,
+    ViewError,
 };

@@ -31,8 +31,9 @@ mod wait;
 
 #[doc(hidden)]
 pub use clock::SimClock;
+pub use cluster::{Agreed, NotConverged, NotRunning};
 #[doc(hidden)]
-pub use cluster::{Agreed, NoLeader, NotConverged, NotRunning, SimCluster, SimOptions, put};
+pub use cluster::{NoLeader, SimCluster, SimOptions, put};
 #[doc(hidden)]
 pub use course::{repeats, simulate};
 #[doc(hidden)]

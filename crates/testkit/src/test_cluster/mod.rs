@@ -199,6 +199,7 @@ impl TestCluster {
     ///
     /// # Errors
     /// [`TestClusterError::NotRunning`].
+    #[doc(hidden)]
     pub fn coordinator(&self, id: MemberId) -> Result<Coordinator, TestClusterError> {
         Ok(self.life(id)?.coordinator().clone())
     }
