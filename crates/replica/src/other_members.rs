@@ -70,13 +70,14 @@ impl OtherMembers {
             peers.retain(|(id, _)| *id == leader);
         }
         let calls = peers.into_iter().map(|(id, peer)| async move {
-            let mut request = v1::PeerReplicationRequest::default();
-            request.header = Some(v1::PeerHeader {
-                cluster_id: self.store.cluster_id().get(),
-                from: self.store.member_id().get(),
-                to: id.get(),
-            });
-            request.with_tolerance = asked != ReplicationOf::All;
+            let request = v1::PeerReplicationRequest {
+                header: Some(v1::PeerHeader {
+                    cluster_id: self.store.cluster_id().get(),
+                    from: self.store.member_id().get(),
+                    to: id.get(),
+                }),
+                with_tolerance: asked != ReplicationOf::All,
+            };
             Some((id, timeout(call_timeout, peer.replication(request)).await.ok()?))
         });
         futures::future::join_all(calls).await.into_iter().flatten().collect()

@@ -129,8 +129,8 @@ impl Introspection for Vitals {
     }
 
     async fn replication(&self, with_tolerance: bool) -> v1::ReplicationResponse {
-        let mut response = v1::ReplicationResponse::default();
-        response.stall = self.others.store.stall();
+        let mut response =
+            v1::ReplicationResponse { stall: self.others.store.stall(), ..Default::default() };
         if with_tolerance {
             response.tolerance = self.count_running().await;
         }

@@ -194,8 +194,7 @@ impl Worker {
         let worker = worker_name(&self.set.name, &self.identity, &Self::options())?;
         let mut partitions =
             PartitionServiceClient::connect(format!("http://{}", self.endpoints[0])).await?;
-        let mut request = HeartbeatRequest::default();
-        request.set = self.set.name.to_string();
+        let mut request = HeartbeatRequest { set: self.set.name.to_string(), ..Default::default() };
         request.name.clone_from(&self.identity);
         request.capacity = CAPACITY;
 
@@ -211,9 +210,11 @@ impl Worker {
             for shard in response.shards {
                 newest_token = newest_token.max(shard.token);
                 if shard.release {
-                    let mut report = ShardReport::default();
-                    report.partition = shard.partition;
-                    report.token = shard.token;
+                    let mut report = ShardReport {
+                        partition: shard.partition,
+                        token: shard.token,
+                        ..Default::default()
+                    };
                     report.set_type(ShardReportType::Released);
                     request.reports.push(report);
                     self.events.send(Event::AskedToRelease { at })?;

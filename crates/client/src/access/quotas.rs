@@ -94,9 +94,7 @@ impl Operation for ListQuotas {
     rpc!(Read, in pages, quota_service_client::QuotaServiceClient.list(ListQuotasRequest) -> ListQuotasResponse);
 
     fn request(&self, carried: Carried) -> Self::Request {
-        let mut request = v1::ListQuotasRequest::default();
-        request.read = Some(carried.read.into());
-        request
+        v1::ListQuotasRequest { read: Some(carried.read.into()) }
     }
 
     fn read(&self, answer: Self::Answer) -> Result<Vec<Quota>, ConvertError> {

@@ -189,9 +189,7 @@ impl Operation for GetTolerance {
     );
 
     fn request(&self, _: Carried) -> v1::ReplicationRequest {
-        let mut request = v1::ReplicationRequest::default();
-        request.with_tolerance = true;
-        request
+        v1::ReplicationRequest { with_tolerance: true }
     }
 
     fn read(&self, answer: v1::ReplicationResponse) -> Result<Self::Output, ConvertError> {

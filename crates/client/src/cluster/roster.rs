@@ -34,10 +34,10 @@ impl Operation for Shrink {
     );
 
     fn request(&self, carried: Carried) -> Self::Request {
-        let mut request = v1::ShrinkRequest::default();
-        request.ids = self.ids.iter().map(|id| id.get()).collect();
-        request.context = carried.context;
-        request
+        v1::ShrinkRequest {
+            ids: self.ids.iter().map(|id| id.get()).collect(),
+            context: carried.context,
+        }
     }
 
     fn read(&self, _answer: Self::Answer) -> Result<(), ConvertError> {
@@ -61,9 +61,7 @@ impl Operation for ListStopped {
     );
 
     fn request(&self, carried: Carried) -> Self::Request {
-        let mut request = v1::ListStoppedRequest::default();
-        request.read = Some(carried.read.into());
-        request
+        v1::ListStoppedRequest { read: Some(carried.read.into()) }
     }
 
     fn read(&self, answer: Self::Answer) -> Result<Self::Output, ConvertError> {

@@ -108,10 +108,12 @@ impl Operation for ApplyDefinition {
     );
 
     fn request(&self, carried: Carried) -> Self::Request {
-        let mut request = v1::ApplyDefinitionRequest::default();
-        request.name = self.name.to_string();
-        request.spec = Some((&self.definition.spec).into());
-        request.options = Some((&self.definition.options).into());
+        let mut request = v1::ApplyDefinitionRequest {
+            name: self.name.to_string(),
+            spec: Some((&self.definition.spec).into()),
+            options: Some((&self.definition.options).into()),
+            ..Default::default()
+        };
         (request.force, request.no_wait) = (self.force, self.no_wait);
         request.context = carried.context;
         request
@@ -187,13 +189,13 @@ impl Operation for PlanDefinition {
 
     fn request(&self, carried: Carried) -> Self::Request {
         let network = self.network.request(carried);
-        let mut request = v1::PlanDefinitionRequest::default();
-        request.name = network.name;
-        request.spec = network.spec;
-        request.options = Some(self.options.as_ref().into());
-        request.workers = network.workers;
-        request.read = network.read;
-        request
+        v1::PlanDefinitionRequest {
+            name: network.name,
+            spec: network.spec,
+            options: Some(self.options.as_ref().into()),
+            workers: network.workers,
+            read: network.read,
+        }
     }
 
     fn read(&self, answer: Self::Answer) -> Result<PlannedDefinition, ConvertError> {

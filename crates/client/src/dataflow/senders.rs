@@ -37,9 +37,7 @@ impl Operation for Authorize {
     rpc!(Read, sender_service_client::SenderServiceClient.authorize(AuthorizeSenderRequest) -> AuthorizeSenderResponse);
 
     fn request(&self, _carried: Carried) -> Self::Request {
-        let mut request = v1::AuthorizeSenderRequest::default();
-        request.network = self.0.to_string();
-        request
+        v1::AuthorizeSenderRequest { network: self.0.to_string() }
     }
 
     fn read(&self, _answer: Self::Answer) -> Result<(), ConvertError> {
@@ -56,9 +54,7 @@ impl Operation for IssueTicket {
     rpc!(Read, sender_service_client::SenderServiceClient.issue_ticket(IssueTicketRequest) -> IssueTicketResponse);
 
     fn request(&self, _carried: Carried) -> Self::Request {
-        let mut request = v1::IssueTicketRequest::default();
-        request.worker_session = Some(self.0.into());
-        request
+        v1::IssueTicketRequest { worker_session: Some(self.0.into()) }
     }
 
     fn read(&self, answer: Self::Answer) -> Result<Bytes, ConvertError> {
@@ -75,10 +71,7 @@ impl Operation for Check {
     rpc!(Read, sender_service_client::SenderServiceClient.check(CheckSendersRequest) -> CheckSendersResponse);
 
     fn request(&self, _carried: Carried) -> Self::Request {
-        let mut request = v1::CheckSendersRequest::default();
-        request.worker_session = Some(self.0.into());
-        request.senders.clone_from(&self.1);
-        request
+        v1::CheckSendersRequest { worker_session: Some(self.0.into()), senders: self.1.clone() }
     }
 
     fn read(&self, answer: Self::Answer) -> Result<Self::Output, ConvertError> {

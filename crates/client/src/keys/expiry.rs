@@ -114,10 +114,7 @@ impl Operation for ExpiresAt {
     rpc!(Read, expiry_service_client::ExpiryServiceClient.get(GetExpiryRequest) -> GetExpiryResponse);
 
     fn request(&self, carried: Carried) -> Self::Request {
-        let mut request = v1::GetExpiryRequest::default();
-        request.key = Some(self.key.clone().into());
-        request.read = Some(carried.read.into());
-        request
+        v1::GetExpiryRequest { key: Some(self.key.clone().into()), read: Some(carried.read.into()) }
     }
 
     fn read(&self, answer: Self::Answer) -> Result<Self::Output, ConvertError> {

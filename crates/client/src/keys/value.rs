@@ -36,7 +36,8 @@ macro_rules! into_value {
 into_value!(|value: Bytes| value);
 into_value!(|value: &Bytes| value.clone());
 into_value!(|value: String, Vec<u8>, Box<[u8]>, BytesMut| value.into());
-into_value!(|value: &str, &String, &[u8], &Vec<u8>| Bytes::copy_from_slice(value.as_ref()));
+into_value!(|value: &str, &String| Bytes::copy_from_slice(value.as_bytes()));
+into_value!(|value: &[u8], &Vec<u8>| Bytes::copy_from_slice(value));
 into_value!(|value: Cow<'_, str>, Cow<'_, [u8]>| value.into_owned().into());
 
 impl<const N: usize> IntoValue for &[u8; N] {

@@ -37,8 +37,10 @@ impl Operation for ListLoads {
     rpc!(Read, in pages, ownership_service_client::OwnershipServiceClient.loads(ListLoadsRequest) -> ListLoadsResponse);
 
     fn request(&self, carried: Carried) -> Self::Request {
-        let mut request = v1::ListLoadsRequest::default();
-        request.network = self.network.clone().map(String::from).unwrap_or_default();
+        let mut request = v1::ListLoadsRequest {
+            network: self.network.clone().map(String::from).unwrap_or_default(),
+            ..Default::default()
+        };
         (request.workers_only, request.read) = (self.of_workers, Some(carried.read.into()));
         request
     }

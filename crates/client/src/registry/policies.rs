@@ -134,10 +134,7 @@ impl Operation for DrainServing {
     rpc!(Write, ownership_service_client::OwnershipServiceClient.drain_serving(DrainServingRequest) -> OwnershipResponse);
 
     fn request(&self, carried: Carried) -> Self::Request {
-        let mut request = v1::DrainServingRequest::default();
-        request.name = self.0.to_string();
-        request.context = carried.context;
-        request
+        v1::DrainServingRequest { name: self.0.to_string(), context: carried.context }
     }
 
     fn read(&self, answer: Self::Answer) -> Result<u32, ConvertError> {
@@ -267,9 +264,7 @@ impl Operation for ListCordons {
     rpc!(Read, in pages, ownership_service_client::OwnershipServiceClient.cordons(ListCordonsRequest) -> ListCordonsResponse);
 
     fn request(&self, carried: Carried) -> Self::Request {
-        let mut request = v1::ListCordonsRequest::default();
-        request.read = Some(carried.read.into());
-        request
+        v1::ListCordonsRequest { read: Some(carried.read.into()) }
     }
 
     fn read(&self, answer: Self::Answer) -> Result<Vec<Name>, ConvertError> {

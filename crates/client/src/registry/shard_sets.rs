@@ -118,12 +118,12 @@ impl Operation for CreateShardSet {
     rpc!(Repeatable, partition_service_client::PartitionServiceClient.create_shard_set(CreateShardSetRequest) -> ChangeShardSetResponse);
 
     fn request(&self, carried: Carried) -> Self::Request {
-        let mut request = v1::CreateShardSetRequest::default();
-        request.name = self.name.to_string();
-        request.count = self.count;
-        request.options = Some((&self.options).into());
-        request.context = carried.context;
-        request
+        v1::CreateShardSetRequest {
+            name: self.name.to_string(),
+            count: self.count,
+            options: Some((&self.options).into()),
+            context: carried.context,
+        }
     }
 
     fn read(&self, answer: Self::Answer) -> Result<Self::Output, ConvertError> {
@@ -144,10 +144,7 @@ impl Operation for GetShardSet {
     rpc!(Read, partition_service_client::PartitionServiceClient.get_shard_set(GetShardSetRequest) -> GetShardSetResponse);
 
     fn request(&self, carried: Carried) -> Self::Request {
-        let mut request = v1::GetShardSetRequest::default();
-        request.name = self.name.to_string();
-        request.read = Some(carried.read.into());
-        request
+        v1::GetShardSetRequest { name: self.name.to_string(), read: Some(carried.read.into()) }
     }
 
     fn read(&self, answer: Self::Answer) -> Result<Self::Output, ConvertError> {
@@ -166,9 +163,7 @@ impl Operation for ListShardSets {
     rpc!(Read, in pages, partition_service_client::PartitionServiceClient.list_shard_sets(ListShardSetsRequest) -> ListShardSetsResponse);
 
     fn request(&self, carried: Carried) -> Self::Request {
-        let mut request = v1::ListShardSetsRequest::default();
-        request.read = Some(carried.read.into());
-        request
+        v1::ListShardSetsRequest { read: Some(carried.read.into()) }
     }
 
     fn read(&self, answer: Self::Answer) -> Result<Self::Output, ConvertError> {
@@ -190,11 +185,11 @@ impl Operation for UpdateShardSet {
     rpc!(Write, partition_service_client::PartitionServiceClient.update_shard_set(UpdateShardSetRequest) -> ChangeShardSetResponse);
 
     fn request(&self, carried: Carried) -> Self::Request {
-        let mut request = v1::UpdateShardSetRequest::default();
-        request.name = self.name.to_string();
-        request.options = Some((&self.options).into());
-        request.context = carried.context;
-        request
+        v1::UpdateShardSetRequest {
+            name: self.name.to_string(),
+            options: Some((&self.options).into()),
+            context: carried.context,
+        }
     }
 
     fn read(&self, answer: Self::Answer) -> Result<Self::Output, ConvertError> {
@@ -217,12 +212,12 @@ impl Operation for ResizeShardSet {
     rpc!(Repeatable, partition_service_client::PartitionServiceClient.resize_shard_set(ResizeShardSetRequest) -> ChangeShardSetResponse);
 
     fn request(&self, carried: Carried) -> Self::Request {
-        let mut request = v1::ResizeShardSetRequest::default();
-        request.name = self.name.to_string();
-        request.count = self.count;
-        request.dry_run = self.dry_run;
-        request.context = carried.context;
-        request
+        v1::ResizeShardSetRequest {
+            name: self.name.to_string(),
+            count: self.count,
+            dry_run: self.dry_run,
+            context: carried.context,
+        }
     }
 
     fn read(&self, answer: Self::Answer) -> Result<Self::Output, ConvertError> {
@@ -244,11 +239,11 @@ impl Operation for DeleteShardSet {
     rpc!(Write, partition_service_client::PartitionServiceClient.delete_shard_set(DeleteShardSetRequest) -> ChangeShardSetResponse);
 
     fn request(&self, carried: Carried) -> Self::Request {
-        let mut request = v1::DeleteShardSetRequest::default();
-        request.name = self.name.to_string();
-        request.force = self.force;
-        request.context = carried.context;
-        request
+        v1::DeleteShardSetRequest {
+            name: self.name.to_string(),
+            force: self.force,
+            context: carried.context,
+        }
     }
 
     fn read(&self, answer: Self::Answer) -> Result<Self::Output, ConvertError> {

@@ -49,10 +49,7 @@ impl Operation for EvictSession {
     );
 
     fn request(&self, carried: Carried) -> Self::Request {
-        let mut request = v1::EvictSessionRequest::default();
-        request.session = Some(self.id.into());
-        request.context = carried.context;
-        request
+        v1::EvictSessionRequest { session: Some(self.id.into()), context: carried.context }
     }
 
     fn read(&self, answer: Self::Answer) -> Result<EvictedSession, ConvertError> {
@@ -76,10 +73,7 @@ impl Operation for EvictWorker {
     );
 
     fn request(&self, carried: Carried) -> Self::Request {
-        let mut request = v1::EvictWorkerRequest::default();
-        request.name = self.name.to_string();
-        request.context = carried.context;
-        request
+        v1::EvictWorkerRequest { name: self.name.to_string(), context: carried.context }
     }
 
     fn read(&self, answer: Self::Answer) -> Result<EvictedSession, ConvertError> {

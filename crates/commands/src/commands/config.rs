@@ -108,14 +108,13 @@ fn are_peers(one: &Config, other: &Config) -> bool {
 }
 
 fn check(context: &Context, file: &Path, checked: &mut Vec<Checked>) -> Result<Config> {
-    let (name, server) = (file.display(), load(file)?);
-    let config = &server;
-    check_certificates(&name.to_string(), &server, checked)?;
+    let (name, config) = (file.display(), load(file)?);
+    check_certificates(&name.to_string(), &config, checked)?;
     let (member, cluster) = (config.node.id, &config.cluster.name);
     let mut row = json!({
         "file": name.to_string(), "member_id": member.get(), "cluster": cluster.to_string(),
     });
-    let whom = match &server.seeds {
+    let whom = match &config.seeds {
         Some(seeds) => {
             (row["member_id"], row["seeds"]) = (json!(null), json!(seeds.addresses));
             format!(
@@ -127,7 +126,7 @@ fn check(context: &Context, file: &Path, checked: &mut Vec<Checked>) -> Result<C
     };
     let line = format!("{name}: valid, for {whom}");
     context.output.one(&line, &row)?;
-    Ok(server)
+    Ok(config)
 }
 
 /// Warns of seeds with the port for clients.
@@ -152,13 +151,12 @@ fn warn_of_client_seeds(servers: &[(&Path, Config)]) {
 /// Finds two files of one cluster with the same id. They may also be two versions of one member's file, so that is an error
 /// only if they listen at different addresses, or if there is one file for each initial member.
 fn check_ids(servers: &[(&Path, Config)]) -> Result<(), Failure> {
-    for (index, (file, server)) in servers.iter().enumerate() {
-        let config = server;
+    for (index, (file, config)) in servers.iter().enumerate() {
         let is_of_cluster = |other: &Config| other.cluster == config.cluster;
         let same = servers[..index].iter().find(|(other_file, other)| {
             other_file != file && is_of_cluster(other) && other.node.id == config.node.id
         });
-        let Some((other_file, other)) = same.filter(|_| server.seeds.is_none()) else { continue };
+        let Some((other_file, other)) = same.filter(|_| config.seeds.is_none()) else { continue };
 
         let message = format!(
             "{} and {} both have node.id = {}",

@@ -24,10 +24,11 @@ pub(crate) fn read(disk: &dyn Disk, identity: &NodeIdentity) -> Option<Lineage> 
     });
     // An older release leaves the file behind when it archives the data.
     stored.filter(|it| it.cluster_id == identity.cluster_id.get()).or_else(|| {
-        let mut lineage = Lineage::default();
-        lineage.former_cluster_ids =
-            former_clusters::read(disk).iter().map(|id| id.get()).collect();
-        lineage.started_ms = identity.restore_epoch.get().saturating_mul(1_000).max(1);
+        let lineage = Lineage {
+            former_cluster_ids: former_clusters::read(disk).iter().map(|id| id.get()).collect(),
+            started_ms: identity.restore_epoch.get().saturating_mul(1_000).max(1),
+            ..Default::default()
+        };
         (!lineage.former_cluster_ids.is_empty()).then_some(lineage)
     })
 }

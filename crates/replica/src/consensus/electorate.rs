@@ -38,12 +38,13 @@ impl Electorate {
 
     async fn is_too_slow(&self, id: MemberId, address: &str) -> bool {
         let members = &self.0;
-        let mut request = v1::TestDiskRequest::default();
-        request.header = Some(v1::PeerHeader {
-            cluster_id: members.cluster.get(),
-            from: members.me.get(),
-            to: id.get(),
-        });
+        let request = v1::TestDiskRequest {
+            header: Some(v1::PeerHeader {
+                cluster_id: members.cluster.get(),
+                from: members.me.get(),
+                to: id.get(),
+            }),
+        };
 
         let peer = members.transport.peer(id, address, Lane::Control);
         let response = timeout(members.contact_max, peer.test_disk(request)).await;

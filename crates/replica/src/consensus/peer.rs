@@ -444,10 +444,9 @@ impl Peer for PeerService {
         let remaining =
             remaining.map_err(|it| PeerError::new(PeerErrorKind::NotReady, it.to_string()))?;
 
-        let mut response = v1::RemainingResponse::default();
-        response.remaining_ms =
-            remaining.map(|it| u64::try_from(it.as_millis()).unwrap_or(u64::MAX));
-        Ok(response)
+        Ok(v1::RemainingResponse {
+            remaining_ms: remaining.map(|it| u64::try_from(it.as_millis()).unwrap_or(u64::MAX)),
+        })
     }
 
     async fn test_disk(
@@ -455,9 +454,7 @@ impl Peer for PeerService {
         request: v1::TestDiskRequest,
     ) -> Result<v1::TestDiskResponse, PeerError> {
         let disk = &self.checked(request.header)?.disk;
-        let mut response = v1::TestDiskResponse::default();
-        response.too_slow = !disk.can_store_vote().await;
-        Ok(response)
+        Ok(v1::TestDiskResponse { too_slow: !disk.can_store_vote().await })
     }
 
     async fn notify(

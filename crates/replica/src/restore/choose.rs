@@ -48,8 +48,7 @@ pub async fn choose(
     })?;
     let rejected: Vec<_> = choice.rejected_cluster_ids.iter().copied().map(ClusterId).collect();
 
-    let mut request = CompareRequest::default();
-    request.choice = Some(choice);
+    let request = CompareRequest { choice: Some(choice), ..Default::default() };
     reports.retain(|it| it.cluster() == cluster || rejected.contains(&it.cluster()));
     let sending = reports.iter().map(|it| prober.ask(&it.address, request.clone()));
 

@@ -238,8 +238,10 @@ impl Source {
 
     fn new(state: State, name: String, options: Options, waits: Waits) -> Self {
         let chosen = options.lease_wait.map(|it| u64::try_from(it.as_millis()).unwrap_or(u64::MAX));
-        let mut lineage = Lineage::default();
-        lineage.former_cluster_ids = vec![state.identity().cluster_id.get()];
+        let mut lineage = Lineage {
+            former_cluster_ids: vec![state.identity().cluster_id.get()],
+            ..Default::default()
+        };
         (lineage.is_forced, lineage.source_revision) = (options.is_forced, state.revision().get());
         lineage.source_writes = vec![inherited_write(&state, None)];
         lineage.lock_wait_ms = chosen.unwrap_or(waits.locks_ms);

@@ -52,10 +52,12 @@ impl Discovery {
         clock: Arc<dyn Clock>,
         draw: fn() -> u64,
     ) -> Result<Self, BootstrapError> {
-        let mut state = v1::ProbeResponse::default();
-        state.cluster_name = config.cluster.name.to_string();
-        state.process = draw();
-        state.seeds = seeds.distinct();
+        let mut state = v1::ProbeResponse {
+            cluster_name: config.cluster.name.to_string(),
+            process: draw(),
+            seeds: seeds.distinct(),
+            ..Default::default()
+        };
         if let Some(identity) = storage.identity() {
             if identity.cluster_name != state.cluster_name {
                 let (found, wanted) = (identity.cluster_name, state.cluster_name);

@@ -14,9 +14,10 @@ pub(super) fn of(mut seeds: Vec<&ProbeResponse>) -> FoundingPlan {
     for (id, seed) in (1..).zip(seeds) {
         let (peer_address, client_address) =
             (seed.peer_address.clone(), seed.client_address.clone());
-        let mut founder = v1::Founder::default();
-        founder.token = token(seed);
-        founder.member = Some(v1::PeerMember { id, peer_address, client_address });
+        let founder = v1::Founder {
+            token: token(seed),
+            member: Some(v1::PeerMember { id, peer_address, client_address }),
+        };
         plan.founders.push(founder);
     }
     plan

@@ -41,10 +41,14 @@ impl Remaining {
         let known = self.asked.lock().clone().filter(|(id, _)| *id == leader);
         let peer =
             known.map_or_else(|| parts.transport.peer(leader, &address, Lane::Control), |it| it.1);
-        let mut request = v1::RemainingRequest::default();
-        request.header =
-            Some(v1::PeerHeader { cluster_id: parts.cluster.get(), from, to: leader.get() });
-        request.session = Some(session.into());
+        let request = v1::RemainingRequest {
+            header: Some(v1::PeerHeader {
+                cluster_id: parts.cluster.get(),
+                from,
+                to: leader.get(),
+            }),
+            session: Some(session.into()),
+        };
         let response = while_leader(&parts.raft, leader, peer.remaining(request)).await;
         let response = response.ok_or_else(|| deposed(leader))?;
         *self.asked.lock() = response.is_ok().then_some((leader, peer));

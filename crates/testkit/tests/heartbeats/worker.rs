@@ -52,11 +52,13 @@ enum Phase {
 
 impl Worker {
     pub(crate) fn start(world: &World, program: SimProgram, name: &str) -> Self {
-        let mut request = HeartbeatRequest::default();
-        request.set = SET.to_owned();
-        request.name = name.to_owned();
-        request.reports_serving = world.draw(0..2) == 0;
-        request.resizable = true;
+        let request = HeartbeatRequest {
+            set: SET.to_owned(),
+            name: name.to_owned(),
+            reports_serving: world.draw(0..2) == 0,
+            resizable: true,
+            ..Default::default()
+        };
 
         let memory = Arc::<Mutex<Memory>>::default();
         let calls = Calls::new(world, &program);
@@ -217,9 +219,8 @@ impl Memory {
     }
 
     fn report(&mut self, shard: u32, token: i64, event: ShardReportType) {
-        let mut report = ShardReport::default();
-        report.partition = partition(shard).to_string();
-        report.token = token;
+        let mut report =
+            ShardReport { partition: partition(shard).to_string(), token, ..Default::default() };
         report.set_type(event);
         report.error = "disk full\nat line 1".to_owned();
         self.reports.push(report);

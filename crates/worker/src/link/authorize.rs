@@ -127,8 +127,7 @@ impl Permit {
 
 impl Grant {
     fn sender(&self, network: &str) -> v1::LinkSender {
-        let mut sender = v1::LinkSender::default();
-        sender.network = network.to_owned();
+        let mut sender = v1::LinkSender { network: network.to_owned(), ..Default::default() };
         (sender.certificate, sender.ticket) = (self.certificate.clone(), self.ticket.clone());
         sender
     }

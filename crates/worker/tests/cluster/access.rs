@@ -208,8 +208,7 @@ async fn a_worker_learns_nothing_about_other_tenants() {
     let cluster = &target.rig.cluster;
     cluster.allow("tenant", &["write networks:other", "read workers"]).await;
     let tenant = cluster.client_with(cluster.pki.certificate("tenant"));
-    let mut sender = v1::LinkSender::default();
-    sender.network = "net".into();
+    let mut sender = v1::LinkSender { network: "net".into(), ..Default::default() };
     cluster.allow("owner", &SENDER).await;
     sender.ticket = target.by_token("owner", DAY, target.session).await.ticket;
     let verdicts = senders::check(&tenant, target.session, vec![sender]).await.unwrap().value;

@@ -50,8 +50,7 @@ impl Holder {
     }
 
     fn send(&self, release: bool) {
-        let mut request = v1::AcquireRequest::default();
-        request.release = release;
+        let request = v1::AcquireRequest { release, ..Default::default() };
         self.requests.unbounded_send(request).unwrap();
     }
 }

@@ -130,8 +130,8 @@ fn the_list_shows_what_owners_report() {
         let session = client.open_session(SessionOptions::default()).await.unwrap();
         let url = format!("http://{}", cluster.endpoints.split(',').next().unwrap());
         let mut holder = HolderServiceClient::new(Endpoint::new(url).unwrap().connect_lazy());
-        let mut declare = v1::DeclareRequest::default();
-        declare.session = Some(session.id().into());
+        let declare =
+            v1::DeclareRequest { session: Some(session.id().into()), ..Default::default() };
         holder.declare(declare).await.unwrap();
         let (address, capacity) = ("w1:1".to_owned(), Resources::default());
         let profile = WorkerProfile { address, capacity, labels: [].into() };

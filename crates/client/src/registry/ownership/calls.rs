@@ -109,14 +109,15 @@ impl Operation for GetShare {
     rpc!(Read, holder_service_client::HolderServiceClient.get_share(GetShareRequest) -> GetShareResponse);
 
     fn request(&self, carried: Carried) -> Self::Request {
-        let mut request = v1::GetShareRequest::default();
-        request.worker = self.worker.to_string();
-        request.session = Some(self.session.into());
-        request.read = Some(carried.read.into());
+        let mut request = v1::GetShareRequest {
+            worker: self.worker.to_string(),
+            session: Some(self.session.into()),
+            read: Some(carried.read.into()),
+            ..Default::default()
+        };
         for (id, epoch) in &self.kept {
-            let mut kept = v1::PartitionEpoch::default();
-            kept.partition = id.to_string();
-            kept.epoch = Some((*epoch).into());
+            let kept =
+                v1::PartitionEpoch { partition: id.to_string(), epoch: Some((*epoch).into()) };
             request.kept.push(kept);
         }
         request

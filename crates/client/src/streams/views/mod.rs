@@ -159,20 +159,20 @@ impl Call<ListPaths> {
 fn routes_request(query: &Query) -> v1::ListRoutesRequest {
     use v1::list_routes_request::Only as Message;
 
-    let mut request = v1::ListRoutesRequest::default();
-    request.network = query.parent_text();
-    request.only = match &query.only {
-        Only::Partition(id) => Some(Message::Partition(id.to_string())),
-        Only::Worker(name) => Some(Message::Worker(name.to_string())),
-        Only::Key(key) => Some(Message::ShardKey(key.clone())),
-        Only::All | Only::Tenant(_) => None,
-    };
-    request
+    v1::ListRoutesRequest {
+        network: query.parent_text(),
+        only: match &query.only {
+            Only::Partition(id) => Some(Message::Partition(id.to_string())),
+            Only::Worker(name) => Some(Message::Worker(name.to_string())),
+            Only::Key(key) => Some(Message::ShardKey(key.clone())),
+            Only::All | Only::Tenant(_) => None,
+        },
+        ..Default::default()
+    }
 }
 
 fn grants_request(query: &Query) -> v1::ListGrantsRequest {
-    let mut request = v1::ListGrantsRequest::default();
-    request.pool = query.parent_text();
+    let mut request = v1::ListGrantsRequest { pool: query.parent_text(), ..Default::default() };
     if let Only::Tenant(name) = &query.only {
         request.tenant = name.to_string();
     }
@@ -182,12 +182,13 @@ fn grants_request(query: &Query) -> v1::ListGrantsRequest {
 fn paths_request(query: &Query) -> v1::ListPathsRequest {
     use v1::list_paths_request::Only as Message;
 
-    let mut request = v1::ListPathsRequest::default();
-    request.network = query.parent_text();
-    request.only = match &query.only {
-        Only::Partition(id) => Some(Message::Partition(id.to_string())),
-        Only::Worker(name) => Some(Message::Worker(name.to_string())),
-        Only::All | Only::Key(_) | Only::Tenant(_) => None,
-    };
-    request
+    v1::ListPathsRequest {
+        network: query.parent_text(),
+        only: match &query.only {
+            Only::Partition(id) => Some(Message::Partition(id.to_string())),
+            Only::Worker(name) => Some(Message::Worker(name.to_string())),
+            Only::All | Only::Key(_) | Only::Tenant(_) => None,
+        },
+        ..Default::default()
+    }
 }

@@ -126,9 +126,7 @@ impl Operation for Timeline {
     rpc!(Read, store_service_client::StoreServiceClient.timeline(TimelineRequest) -> TimelineResponse);
 
     fn request(&self, carried: Carried) -> Self::Request {
-        let mut request = v1::TimelineRequest::default();
-        request.read = Some(carried.read.into());
-        request
+        v1::TimelineRequest { read: Some(carried.read.into()) }
     }
 
     fn read(&self, answer: Self::Answer) -> Result<Self::Output, ConvertError> {
@@ -142,12 +140,8 @@ mod tests {
 
     #[test]
     fn a_revision_counts_as_earlier_only_if_no_drift_of_the_clocks_explains_its_age() {
-        let timeline = [(3, 2_000), (5, 1_010), (6, 0)].map(|(revision, age_us)| {
-            let mut applied = v1::AppliedRevision::default();
-            applied.revision = revision;
-            applied.age_us = age_us;
-            applied
-        });
+        let timeline = [(3, 2_000), (5, 1_010), (6, 0)]
+            .map(|(revision, age_us)| v1::AppliedRevision { revision, age_us });
         for (elapsed_us, expected) in [(0, 5), (999, 5), (1_000, 3), (2_000, 0)] {
             let found = applied_before(&timeline, Duration::from_micros(elapsed_us));
             assert_eq!(found, Revision(expected), "{elapsed_us}");

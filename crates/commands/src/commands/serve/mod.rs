@@ -50,18 +50,17 @@ pub(super) async fn run(args: Serve) -> Result<()> {
     result.await.context("the consensus thread panicked")?
 }
 
-async fn start(server: Config, services: Handle) -> Result<Node, StartError> {
-    server.validate().map_err(|error| StartError::Config(error.to_string()))?;
-    let sockets = Listeners::bind(&server.listen).await?.into();
-    internal::serve(server, sockets, services, watch::Sender::default()).await
+async fn start(config: Config, services: Handle) -> Result<Node, StartError> {
+    config.validate().map_err(|error| StartError::Config(error.to_string()))?;
+    let sockets = Listeners::bind(&config.listen).await?.into();
+    internal::serve(config, sockets, services, watch::Sender::default()).await
 }
 
 async fn serve(args: Serve, services: Handle) -> Result<()> {
     // This comes first, so that `dev` does not remove a configuration that has been read.
     let dev_ended = if args.stop_with_stdin { None } else { lifeline::attach(&args.config)? };
-    let mut server = load(&args.config)?;
+    let mut config = load(&args.config)?;
     let reloader = reload::Reloader::install(&args)?;
-    let config = &mut server;
     let options = options_of(&args.config, args.data_dir.as_deref());
     let rejoin = REJOIN.replace("--config FILE", &options);
     if let Some(dir) = &args.data_dir {
@@ -88,7 +87,7 @@ async fn serve(args: Serve, services: Handle) -> Result<()> {
     systemd::notify("STATUS=waiting for its cluster");
     let dir = config.node.data_dir.display().to_string();
     let node = tokio::select! {
-        started = start(server, services.clone()) => started.map_err(|error| {
+        started = start(config, services.clone()) => started.map_err(|error| {
             let error = error.to_string().replace(REJOIN, &rejoin);
             Failure::rejected(format!("this coordinator cannot start: {error}"))
                 .hint(format!("its data directory is {dir}"))

@@ -90,18 +90,17 @@ impl RestoredRow {
 }
 
 pub(super) async fn run(context: &Context, args: SnapshotRestore) -> Result<()> {
-    let servers = configs(&args)?;
-    let raises = args.raise_revision || serve_etcd(&servers)?;
+    let configs = configs(&args)?;
+    let raises = args.raise_revision || serve_etcd(&configs)?;
     let options = recover::options(raises, args.overrides);
-    let is_alone = is_alone(&args, &servers)?;
-    let configs: Vec<_> = servers.iter().map(|server| server.clone()).collect();
+    let is_alone = is_alone(&args, &configs)?;
     let dirs: Vec<_> = match &configs[..] {
         [] => args.data_dir.iter().map(|dir| recover::absolute(dir)).collect(),
         _ => configs.iter().map(|config| config.node.data_dir.clone()).collect(),
     };
     dirs.iter().for_each(|dir| recover::warn_if_root(dir));
     // The certificates need not be on the machine that restores.
-    let prober = Prober::of(&servers).unwrap_or_else(|error| {
+    let prober = Prober::of(&configs).unwrap_or_else(|error| {
         output::note(&format!("warning: cannot check whether the former cluster runs: {error}"));
         Prober::default()
     });
@@ -128,21 +127,21 @@ pub(super) async fn run(context: &Context, args: SnapshotRestore) -> Result<()> 
     }
     let mut lines = row.lines("restored");
     if is_alone {
-        lines.push(recover::next_steps(servers.first()).to_owned());
+        lines.push(recover::next_steps(configs.first()).to_owned());
     }
     context.output.lines(&lines.join("\n"), &row)
 }
 
 /// Whether the new cluster begins with one member, which the others join.
-fn is_alone(args: &SnapshotRestore, servers: &[Config]) -> Result<bool, Failure> {
+fn is_alone(args: &SnapshotRestore, configs: &[Config]) -> Result<bool, Failure> {
     let cluster = |it: &Config| (it.seeds.is_some(), it.cluster.name.clone());
-    let has_seeds = servers.iter().any(|server| server.seeds.is_some());
-    if has_seeds && servers.iter().any(|server| cluster(server) != cluster(&servers[0])) {
+    let has_seeds = configs.iter().any(|server| server.seeds.is_some());
+    if has_seeds && configs.iter().any(|server| cluster(server) != cluster(&configs[0])) {
         let message = "the configurations differ in [cluster]: all or none must have seeds, and \
                        the name must be the same";
         return Err(Failure::usage(message));
     }
-    let is_alone = args.alone || has_seeds || servers.is_empty();
+    let is_alone = args.alone || has_seeds || configs.is_empty();
     if is_alone && args.cluster_id.is_some() {
         return Err(Failure::usage(
             "--cluster-id is only for restoring further initial coordinators",
@@ -153,8 +152,8 @@ fn is_alone(args: &SnapshotRestore, servers: &[Config]) -> Result<bool, Failure>
 }
 
 /// Whether the members serve etcd's API. They must agree, because all begin with the same state.
-fn serve_etcd(servers: &[Config]) -> Result<bool, Failure> {
-    let find = |etcd| servers.iter().find(|it| it.etcd == etcd).map(|it| it.node.id);
+fn serve_etcd(configs: &[Config]) -> Result<bool, Failure> {
+    let find = |etcd| configs.iter().find(|it| it.etcd == etcd).map(|it| it.node.id);
     match (find(true), find(false)) {
         (Some(with), Some(without)) => {
             let message = format!(

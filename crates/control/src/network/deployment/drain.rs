@@ -21,8 +21,10 @@ use crate::network::planned::stored;
 
 /// Returns the deployment status that clients and health checks report.
 pub fn status(state: &State, name: &Name) -> v1::DeploymentStatus {
-    let mut status = v1::DeploymentStatus::default();
-    status.paused = find(state, pause_key(name)).is_some();
+    let mut status = v1::DeploymentStatus {
+        paused: find(state, pause_key(name)).is_some(),
+        ..Default::default()
+    };
     match deployment(state, name) {
         Some((Deployment::Pending(_), accepted)) => status.pending_revision = accepted.get(),
         Some((Deployment::Failed(why), _)) => status.failure = why,

@@ -49,9 +49,7 @@ impl QuotaService for Quotas {
                 "the quota exceeds what the members can hold"
             );
         }
-        let mut response = v1::SetQuotaResponse::default();
-        response.header = Some(header.into());
-        Ok(Response::new(response))
+        Ok(Response::new(v1::SetQuotaResponse { header: Some(header.into()) }))
     }
 
     async fn list(

@@ -32,8 +32,8 @@ impl TokenService for Tokens {
         (response.header, response.since_ms) = (Some(header.into()), self.uses.since_ms);
         for (name, account) in view.state.all::<Account>() {
             response.uses.extend(account.tokens.iter().filter_map(|(id, token)| {
-                let mut used = v1::TokenUse::default();
-                used.used_ms = self.uses.last_ms(token)?;
+                let mut used =
+                    v1::TokenUse { used_ms: self.uses.last_ms(token)?, ..Default::default() };
                 (used.account, used.id) = (name.to_string(), id.to_string());
                 Some(used)
             }));

@@ -140,9 +140,11 @@ impl Leases {
         let command = Command::Pool(command);
         let sender = Sender::new(context, &command, caller)?;
         let (header, reply) = self.sessions.writer.commit(command, &sender).await?;
-        let mut response = v1::PoolResponse::default();
-        response.header = Some(header.into());
-        response.created = may_create && reply == Reply::Changed { changed: 1 };
+        let mut response = v1::PoolResponse {
+            header: Some(header.into()),
+            created: may_create && reply == Reply::Changed { changed: 1 },
+            ..Default::default()
+        };
         if let Reply::RequestAllocation { id } = reply {
             response.allocation = id.to_string();
         }
@@ -200,10 +202,10 @@ impl Leases {
 }
 
 pub(crate) fn wait_message(id: &AllocationId, wait: &Wait) -> v1::Wait {
-    let mut message = v1::Wait::default();
-    message.allocation = id.to_string();
-    message.position = wait.position;
-    message.reason = wait.reason.into();
-    message.message.clone_from(&wait.message);
-    message
+    v1::Wait {
+        allocation: id.to_string(),
+        position: wait.position,
+        reason: wait.reason.into(),
+        message: wait.message.clone(),
+    }
 }

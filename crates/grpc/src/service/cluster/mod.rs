@@ -101,9 +101,11 @@ impl ClusterService for Cluster {
         let view = self.local_view(&caller).await?;
 
         let coordinator = self.reader.coordinator();
-        let mut response = v1::ReplicationResponse::default();
-        response.header = Some(header::of_view(coordinator.member_id(), &view).into());
-        response.stall = coordinator.store().stall();
+        let mut response = v1::ReplicationResponse {
+            header: Some(header::of_view(coordinator.member_id(), &view).into()),
+            stall: coordinator.store().stall(),
+            ..Default::default()
+        };
         if request.with_tolerance {
             caller.identity.check(&view.state, &[sees_members()])?;
             // The leader waits for members that may be down, which is no slowness of this one.

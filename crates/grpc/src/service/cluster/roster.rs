@@ -53,10 +53,10 @@ impl RosterService for Cluster {
         let needs = [Need::read(KeyRange::all(Kind::Member))];
         let (view, header) = self.reader.view(request.read, &caller, &needs).await?;
         let is_stopped = |id: &u64| presence(&view.state, MemberId(*id)) == Some(Presence::Stopped);
-        let mut response = v1::ListStoppedResponse::default();
-        response.header = Some(header.into());
-        response.ids = view.membership.nodes().map(|(id, _)| *id).filter(is_stopped).collect();
-        Ok(Response::new(response))
+        Ok(Response::new(v1::ListStoppedResponse {
+            header: Some(header.into()),
+            ids: view.membership.nodes().map(|(id, _)| *id).filter(is_stopped).collect(),
+        }))
     }
 }
 

@@ -59,12 +59,12 @@ impl DefinitionService for Networks {
                     format!("network {name} has invalid options; apply it again: {error}");
                 ErrorDetails::new(Reason::PreconditionFailed, message)
             })?;
-            let mut response = v1::GetDefinitionResponse::default();
-            response.header = Some(header.into());
-            response.spec = Some((&logical_spec(&network.spec)).into());
-            response.options = Some((&options).into());
-            response.status = Some(deployment::status(&view.state, &name));
-            Ok(response)
+            Ok(v1::GetDefinitionResponse {
+                header: Some(header.into()),
+                spec: Some((&logical_spec(&network.spec)).into()),
+                options: Some((&options).into()),
+                status: Some(deployment::status(&view.state, &name)),
+            })
         };
         caller.fit(build).await.map(Response::new)
     }
@@ -78,11 +78,11 @@ impl DefinitionService for Networks {
         let request = v1::PlanNetworkRequest { name, spec, workers, read };
         let (plan, options_changed) =
             self.plan_with(request, Some(parse(options)?), &caller).await?;
-        let mut response = v1::PlanDefinitionResponse::default();
-        response.header = plan.header;
-        response.plan = Some(plan);
-        response.options_changed = options_changed;
-        Ok(Response::new(response))
+        Ok(Response::new(v1::PlanDefinitionResponse {
+            header: plan.header,
+            plan: Some(plan),
+            options_changed,
+        }))
     }
 }
 

@@ -112,9 +112,7 @@ impl SenderService for Senders {
         let (request, caller) = self.reader.open(request);
         let needs = [write(&convert::name(&request.network, "network")?), read_workers()];
         let (_, header) = self.reader.view(None, &caller, &needs).await?;
-        let mut response = v1::AuthorizeSenderResponse::default();
-        response.header = Some(header.into());
-        Ok(Response::new(response))
+        Ok(Response::new(v1::AuthorizeSenderResponse { header: Some(header.into()) }))
     }
 
     async fn issue_ticket(
@@ -124,8 +122,8 @@ impl SenderService for Senders {
         let (request, caller) = self.reader.open(request);
         let (_, header) = self.reader.view(None, &caller, &[read_workers()]).await?;
         let worker_session = Some(session(request.worker_session)?.into());
-        let mut response = v1::IssueTicketResponse::default();
-        response.header = Some(header.into());
+        let mut response =
+            v1::IssueTicketResponse { header: Some(header.into()), ..Default::default() };
         let (account, token) = (caller.identity.account(), caller.identity.token());
         // A ticket for a certificate could outlive it.
         if account.is_none() || token.is_some() {
@@ -160,10 +158,10 @@ impl SenderService for Senders {
             });
             verdicts.collect::<Result<Vec<_>, ConvertError>>()
         });
-        let mut response = v1::CheckSendersResponse::default();
-        response.header = Some(header.into());
-        response.verdicts = verdicts.await.map_err(|it| Status::internal(it.to_string()))??;
-        Ok(Response::new(response))
+        Ok(Response::new(v1::CheckSendersResponse {
+            header: Some(header.into()),
+            verdicts: verdicts.await.map_err(|it| Status::internal(it.to_string()))??,
+        }))
     }
 }
 

@@ -62,9 +62,9 @@ impl ExpiryService for Store {
         let key = Key::try_from(key).map_err(|error| error.within("key"))?;
         let needs = [Need::read(KeyRange::Single(key.clone()))];
         let (view, header) = self.reader.view(request.read, &caller, &needs).await?;
-        let mut response = v1::GetExpiryResponse::default();
-        response.header = Some(header.into());
-        response.expires_at_ms = expires_at_ms(&view.state, &key).unwrap_or(0);
-        Ok(Response::new(response))
+        Ok(Response::new(v1::GetExpiryResponse {
+            header: Some(header.into()),
+            expires_at_ms: expires_at_ms(&view.state, &key).unwrap_or(0),
+        }))
     }
 }

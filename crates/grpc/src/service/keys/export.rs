@@ -85,8 +85,7 @@ impl ExportService for Exports {
         let sent = tasks.spawn(inherit(async move {
             shutdown.run_until_cancelled(sending).await.unwrap_or_else(|| Err(stopping()))
         }));
-        let mut first = Message::default();
-        first.header = Some(header.into());
+        let first = Message { header: Some(header.into()), ..Default::default() };
         Ok(Response::new(stream::iter([Ok(first)]).chain(drain(receiver, sent)).boxed()))
     }
 }

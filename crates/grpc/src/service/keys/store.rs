@@ -217,12 +217,13 @@ impl StoreService for Store {
         let (request, caller) = self.reader.open(request);
         let (_, header) = self.reader.view(request.read, &caller, &[]).await?;
 
-        let mut response = v1::TimelineResponse::default();
-        response.header = Some(header.into());
+        let mut response =
+            v1::TimelineResponse { header: Some(header.into()), ..Default::default() };
         for (revision, age) in self.reader.coordinator().store().timeline() {
-            let mut applied = v1::AppliedRevision::default();
-            applied.revision = revision.get();
-            applied.age_us = u64::try_from(age.as_micros()).unwrap_or(u64::MAX);
+            let applied = v1::AppliedRevision {
+                revision: revision.get(),
+                age_us: u64::try_from(age.as_micros()).unwrap_or(u64::MAX),
+            };
             response.revisions.push(applied);
         }
         Ok(Response::new(response))

@@ -100,8 +100,8 @@ impl HolderService for Holders {
             return Err(ErrorDetails::from(Rejection::new(Reason::NotFound, message)).into());
         };
 
-        let mut response = v1::GetShareResponse::default();
-        response.header = Some(header.into());
+        let mut response =
+            v1::GetShareResponse { header: Some(header.into()), ..Default::default() };
         response.set_state(match share_of(state, &name, worker, state.time_ms()) {
             Share::Unplanned => ShareState::Unspecified,
             Share::Owed => ShareState::Owed,
@@ -111,9 +111,8 @@ impl HolderService for Holders {
         for (id, epoch) in kept {
             match continuity(state, (&name, session), &id, epoch) {
                 Continuity::Granted(epoch) => {
-                    let mut continued = v1::PartitionEpoch::default();
-                    continued.partition = id.to_string();
-                    continued.epoch = Some(epoch.into());
+                    let continued =
+                        v1::PartitionEpoch { partition: id.to_string(), epoch: Some(epoch.into()) };
                     response.continued.push(continued);
                 }
                 Continuity::Pending => response.pending.push(id.to_string()),
@@ -132,9 +131,9 @@ impl Holders {
         caller: Caller,
     ) -> Applied {
         let sender = Sender::new(context, &command, caller)?;
-        let mut response = v1::HolderResponse::default();
-        response.header = Some(self.writer.commit(command, &sender).await?.0.into());
-        Ok(Response::new(response))
+        Ok(Response::new(v1::HolderResponse {
+            header: Some(self.writer.commit(command, &sender).await?.0.into()),
+        }))
     }
 }
 

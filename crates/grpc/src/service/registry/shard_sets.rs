@@ -37,10 +37,10 @@ impl Partitions {
         let needs = [of_network(Right::Read, &name)];
         let (view, header) = self.reader.view(request.read, &caller, &needs).await?;
 
-        let mut response = v1::GetShardSetResponse::default();
-        response.header = Some(header.into());
-        response.shard_set = Some(summarize(view.state.clone(), name).await?);
-        Ok(response)
+        Ok(v1::GetShardSetResponse {
+            header: Some(header.into()),
+            shard_set: Some(summarize(view.state.clone(), name).await?),
+        })
     }
 
     pub(super) async fn create_set(&self, request: Request<v1::CreateShardSetRequest>) -> Changed {
@@ -122,8 +122,7 @@ impl Partitions {
         let (view, _) = self.writer.basis(&sender, &[of_network(Right::Admin, &name)]).await?;
 
         // A retry finds the set gone, and gets the outcome of its first attempt.
-        let mut before = v1::ShardSet::default();
-        before.name = name.to_string();
+        let mut before = v1::ShardSet { name: name.to_string(), ..Default::default() };
         if sender.kept(&view.state).is_none() {
             before = summarize(view.state.clone(), name.clone()).await?;
         }
@@ -149,8 +148,7 @@ impl Partitions {
         has_changed: bool,
         sender: &Sender,
     ) -> Changed {
-        let mut set = v1::ShardSet::default();
-        set.name = name.to_string();
+        let mut set = v1::ShardSet { name: name.to_string(), ..Default::default() };
         if let Ok(view) =
             self.reader.read(Freshness::AtLeast(header.revision), &sender.caller).await
             && let Ok(found) = summarize(view.state.clone(), name).await
@@ -163,12 +161,14 @@ impl Partitions {
 
 /// Counts the shards of a set by the state of their routes.
 pub(crate) fn summary(state: &State, set: &ShardSet) -> v1::ShardSet {
-    let mut summary = v1::ShardSet::default();
-    summary.name = set.name.to_string();
-    summary.count = set.count;
-    summary.initial_count = set.initial_count;
-    summary.options = Some((&options_of(state, &set.name)).into());
-    summary.workers = u32::try_from(set.running_workers(state)).unwrap_or(u32::MAX);
+    let mut summary = v1::ShardSet {
+        name: set.name.to_string(),
+        count: set.count,
+        initial_count: set.initial_count,
+        options: Some((&options_of(state, &set.name)).into()),
+        workers: u32::try_from(set.running_workers(state)).unwrap_or(u32::MAX),
+        ..Default::default()
+    };
 
     let all = Filter::default();
     let rows = Rows::new(state, &all, None);
@@ -220,11 +220,11 @@ fn exists(state: &State, wanted: &ShardSet, options: &ShardSetOptions) -> Result
 }
 
 fn changed(header: Header, set: v1::ShardSet, has_changed: bool) -> v1::ChangeShardSetResponse {
-    let mut response = v1::ChangeShardSetResponse::default();
-    response.header = Some(header.into());
-    response.shard_set = Some(set);
-    response.changed = has_changed;
-    response
+    v1::ChangeShardSetResponse {
+        header: Some(header.into()),
+        shard_set: Some(set),
+        changed: has_changed,
+    }
 }
 
 fn has_changed(reply: &Reply) -> bool {

@@ -33,9 +33,9 @@ impl ReplicaService for Replicas {
             request.count,
         ));
         let sender = Sender::new(request.context, &command, caller)?;
-        let mut response = v1::ResizeResponse::default();
-        response.header = Some(self.writer.commit(command, &sender).await?.0.into());
-        Ok(Response::new(response))
+        Ok(Response::new(v1::ResizeResponse {
+            header: Some(self.writer.commit(command, &sender).await?.0.into()),
+        }))
     }
 
     async fn preview_loss(

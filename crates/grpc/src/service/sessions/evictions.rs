@@ -49,10 +49,10 @@ impl Evictions {
         let sender = Sender::new(context, &command, caller)?;
         let (header, reply) = self.writer.commit(command, &sender).await?;
         let Reply::Evict { id, ttl_ms, .. } = reply else { return Err(wrong_reply(&reply)) };
-        let mut response = v1::EvictResponse::default();
-        response.header = Some(header.into());
-        response.session = Some(id.into());
-        response.ttl_ms = ttl_ms;
-        Ok(Response::new(response))
+        Ok(Response::new(v1::EvictResponse {
+            header: Some(header.into()),
+            session: Some(id.into()),
+            ttl_ms,
+        }))
     }
 }

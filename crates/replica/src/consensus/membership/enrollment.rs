@@ -46,9 +46,11 @@ impl Members {
                 .await?
             {
                 log::info!(member = id, peer = request.peer_address, "a learner joins");
-                let mut response = v1::EnrollResponse::default();
-                response.member_id = id;
-                response.restore_epoch = founding_identity(&now.view.state).restore_epoch.get();
+                let response = v1::EnrollResponse {
+                    member_id: id,
+                    restore_epoch: founding_identity(&now.view.state).restore_epoch.get(),
+                    ..Default::default()
+                };
                 return Ok(response);
             }
         }

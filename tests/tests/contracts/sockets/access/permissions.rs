@@ -101,8 +101,10 @@ fn of_people(all: &mut Requests) {
 
 /// Networks, partitions and connections.
 fn of_networks(all: &mut Requests) {
-    let mut page = v1::ListPageRequest::default();
-    page.list = Some(v1::list_page_request::List::Partitions(Default::default()));
+    let page = v1::ListPageRequest {
+        list: Some(v1::list_page_request::List::Partitions(Default::default())),
+        ..Default::default()
+    };
     all.insert("List/Page", page.encode_to_vec());
     requests! { all:
         // On the wire, these requests begin with the same fields as NetworkService's.

@@ -49,10 +49,10 @@ fn range(revision: u64, keys: &[&'static str], more: bool) -> v1::RangeResponse 
 }
 
 fn page(revision: u64, keys: &[&'static str], next: &str) -> v1::ListPageResponse {
-    let mut page = v1::ListPageResponse::default();
-    page.list = Some(v1::list_page_response::List::Range(range(revision, keys, !next.is_empty())));
-    page.next_page_token = next.to_owned();
-    page
+    v1::ListPageResponse {
+        list: Some(v1::list_page_response::List::Range(range(revision, keys, !next.is_empty()))),
+        next_page_token: next.to_owned(),
+    }
 }
 
 async fn all_keys(endpoint: Endpoint) -> (u64, String) {

@@ -143,21 +143,23 @@ impl Heartbeats {
             shards: owned.digest,
             sent_ms: self.coordinator().now_ms(),
         };
-        let mut response = v1::HeartbeatResponse::default();
-        response.header = Some(header.into());
-        response.cursor = cursor.text(request.digest);
-        response.valid_for_ms = request.ttl_ms.saturating_mul(VALID_PERCENT) / 100;
-        response.shards = owned.shards;
-        response
+        v1::HeartbeatResponse {
+            header: Some(header.into()),
+            cursor: cursor.text(request.digest),
+            valid_for_ms: request.ttl_ms.saturating_mul(VALID_PERCENT) / 100,
+            shards: owned.shards,
+            ..Default::default()
+        }
     }
 
     /// Returns the response to a worker without a session. It lists no shards, and its empty cursor starts the next session.
     fn ended(&self, request: &Heartbeat) -> v1::HeartbeatResponse {
-        let mut response = v1::HeartbeatResponse::default();
-        response.header = Some(self.header().into());
-        response.left = request.is_leaving;
-        response.expired = !request.is_leaving;
-        response
+        v1::HeartbeatResponse {
+            header: Some(self.header().into()),
+            left: request.is_leaving,
+            expired: !request.is_leaving,
+            ..Default::default()
+        }
     }
 
     /// Returns when the next idle workers are renewed.

@@ -82,12 +82,14 @@ fn describe(
     key: &Key,
     partition: &Partition,
 ) -> Option<v1::OwnedShard> {
-    let mut shard = v1::OwnedShard::default();
-    shard.partition = key.text().into_owned();
-    shard.shard = shard_number(&partition.processes.first()?.id)?;
-    shard.token = partition.epoch?.token();
-    shard.release = partition.state != PartitionState::Assigned;
-    shard.shard_count = initial_count(&request.set, &partition.requires)?;
+    let mut shard = v1::OwnedShard {
+        partition: key.text().into_owned(),
+        shard: shard_number(&partition.processes.first()?.id)?,
+        token: partition.epoch?.token(),
+        release: partition.state != PartitionState::Assigned,
+        shard_count: initial_count(&request.set, &partition.requires)?,
+        ..Default::default()
+    };
 
     if request.reports_serving {
         shard.loading = is_loading(state, &key.as_partition()?);

@@ -332,8 +332,10 @@ impl Page {
         let items_max = records_max(self.size, cap);
         let mut pager = Pager::new(start, items_max, self.bytes_max);
         pager.visible = Arc::new(visible);
-        let mut response = v1::ListPageResponse::default();
-        response.list = Some((self.read)(&state, Some(header), &mut pager)?);
+        let mut response = v1::ListPageResponse {
+            list: Some((self.read)(&state, Some(header), &mut pager)?),
+            ..Default::default()
+        };
         if let Some(Cursor { section, key }) = pager.next {
             let next = Token { cluster_id, restore_epoch, revision, log_index, section, key };
             response.next_page_token = next.text(&self.query);

@@ -64,12 +64,13 @@ impl List for v1::ListShardSetsRequest {
     }
 
     fn read(&self, state: &State, header: Header, pager: &mut Pager) -> Outcome<Self> {
-        let mut response = Self::Response::default();
-        response.header = header;
-        response.shard_sets = pager.records(state, &KeyRange::all(Kind::Network), |key, found| {
-            let set = ShardSet::of(&key.id::<Network>()?, &Network::of(&found.value)?.spec)?;
-            Some(shard_sets::summary(state, &set))
-        });
+        let response = Self::Response {
+            header,
+            shard_sets: pager.records(state, &KeyRange::all(Kind::Network), |key, found| {
+                let set = ShardSet::of(&key.id::<Network>()?, &Network::of(&found.value)?.spec)?;
+                Some(shard_sets::summary(state, &set))
+            }),
+        };
         Ok(response)
     }
 }
@@ -170,10 +171,10 @@ impl List for v1::ListHoldsRequest {
             }
             groups.into_iter().map(|(id, group)| (id.to_string().into(), Some(group)))
         });
-        let mut response = Self::Response::default();
-        response.header = header;
-        response.holds = groups.into_iter().flat_map(|group| group.holds).collect();
-        Ok(response)
+        Ok(Self::Response {
+            header,
+            holds: groups.into_iter().flat_map(|group| group.holds).collect(),
+        })
     }
 }
 
@@ -194,8 +195,7 @@ impl List for v1::ListLoadsRequest {
 
     fn read(&self, state: &State, header: Header, pager: &mut Pager) -> Outcome<Self> {
         let range = self.range()?;
-        let mut response = Self::Response::default();
-        response.header = header;
+        let mut response = Self::Response { header, ..Default::default() };
         if !self.workers_only {
             response.partitions = pager.records(state, &range, |key, found| {
                 let id = key.as_partition()?;
@@ -222,8 +222,7 @@ fn selected(request: &v1::ListHoldsRequest) -> Result<KeyRange, ConvertError> {
 }
 
 pub(super) fn hold(described: &DescribedHold, now_ms: u64) -> v1::Hold {
-    let mut hold = v1::Hold::default();
-    hold.partition = described.partition.to_string();
+    let mut hold = v1::Hold { partition: described.partition.to_string(), ..Default::default() };
     described.policy.clone_into(&mut hold.policy);
     hold.worker = described.worker.clone().map(String::from).unwrap_or_default();
     hold.until_ms = described.until_ms.unwrap_or(0);

@@ -40,32 +40,31 @@ impl List for v1::ListQuotasRequest {
         let prefixes = prefix_quotas(state).filter(|it| sees_all || visible.reaches(&it.prefix));
         let all = iter::once(store).chain(prefixes.map(|it| quota(it, &capacity)));
 
-        let mut response = Self::Response::default();
-        response.header = header;
-        response.quotas =
-            pager.section(|start| skip_to(start, all.map(|it| (it.prefix.clone(), it))));
-        Ok(response)
+        Ok(Self::Response {
+            header,
+            quotas: pager.section(|start| skip_to(start, all.map(|it| (it.prefix.clone(), it)))),
+        })
     }
 }
 
 fn accounts(state: &State, visible: &Visible) -> Vec<v1::AccountUsage> {
     let shown = account_usage(state).filter(|(name, _)| visible.shows_sessions_of(name));
-    let rows = shown.map(|(name, usage)| {
-        let mut row = v1::AccountUsage::default();
-        row.account = name.to_string();
-        row.sessions = usage.sessions;
-        row.response_bytes = usage.reply_bytes;
-        row
+    let rows = shown.map(|(name, usage)| v1::AccountUsage {
+        account: name.to_string(),
+        sessions: usage.sessions,
+        response_bytes: usage.reply_bytes,
     });
     rows.collect()
 }
 
 fn quota(usage: QuotaUsage, capacity: &(u64, String)) -> v1::Quota {
-    let mut quota = v1::Quota::default();
-    quota.prefix = usage.prefix;
-    quota.used_bytes = usage.used_bytes;
-    quota.bytes_max = usage.bytes_max.unwrap_or(0);
-    quota.derived_from_member = usage.derived_from.map_or(0, MemberId::get);
+    let mut quota = v1::Quota {
+        prefix: usage.prefix,
+        used_bytes: usage.used_bytes,
+        bytes_max: usage.bytes_max.unwrap_or(0),
+        derived_from_member: usage.derived_from.map_or(0, MemberId::get),
+        ..Default::default()
+    };
     (quota.capacity_bytes, quota.capacity_source) = capacity.clone();
     quota
 }

@@ -75,8 +75,8 @@ pub(in crate::service) async fn routes(
     let query = query!(request, View::Routes, filter, parent, cost);
     let now_ms = reader.coordinator().now_ms();
     let respond = move |listing: &Listing<'_>| {
-        let mut response = v1::ListRoutesResponse::default();
-        response.header = Some(listing.header);
+        let mut response =
+            v1::ListRoutesResponse { header: Some(listing.header), ..Default::default() };
         (response.routes, response.next_page_token) = match &key {
             Some(key) => {
                 (vec![route_of_key(listing, key).ok_or_else(no_shard_set)?], String::new())
@@ -109,8 +109,8 @@ pub(in crate::service) async fn grants(
     let respond = move |listing: &Listing<'_>| {
         let is_wanted =
             |grant: &&Grant| tenant.as_ref().is_none_or(|it| *it == grant.allocation.tenant);
-        let mut response = v1::ListGrantsResponse::default();
-        response.header = Some(listing.header);
+        let mut response =
+            v1::ListGrantsResponse { header: Some(listing.header), ..Default::default() };
         (response.grants, response.next_page_token) =
             listing.page(|row| Grant::of(row).filter(is_wanted).map(v1::Grant::from));
         Ok(response)
@@ -153,8 +153,8 @@ pub(in crate::service) async fn paths(
     let parent = filter.network.as_ref().map(Key::network);
     let query = query!(request, View::Paths, filter, parent, cost);
     let respond = |listing: &Listing<'_>| {
-        let mut response = v1::ListPathsResponse::default();
-        response.header = Some(listing.header);
+        let mut response =
+            v1::ListPathsResponse { header: Some(listing.header), ..Default::default() };
         (response.paths, response.next_page_token) =
             listing.page(|row| Path::of(row).map(v1::Path::from));
         Ok(response)

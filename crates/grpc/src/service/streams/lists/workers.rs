@@ -51,10 +51,7 @@ impl List for v1::ListCordonsRequest {
         let visible = pager.visible.clone();
         let names = cordons(state).filter(|name| visible.may_read(&Key::worker(name)));
         let names = names.map(|name| (name.to_string(), String::from(name)));
-        let mut response = Self::Response::default();
-        response.header = header;
-        response.workers = pager.section(|start| skip_to(start, names));
-        Ok(response)
+        Ok(Self::Response { header, workers: pager.section(|start| skip_to(start, names)) })
     }
 }
 

@@ -59,10 +59,11 @@ impl Search {
     /// Sends the membership to another member.
     pub(super) async fn notify(&self, id: MemberId, address: String, logged: &StoredMembership) {
         let (from, to, cluster_id) = (self.me.get(), id.get(), self.cluster.get());
-        let mut notice = v1::MembershipNotice::default();
-        notice.header = Some(v1::PeerHeader { cluster_id, from, to });
-        notice.log_id = logged.log_id().map(wire::to_log_id);
-        notice.membership = Some(wire::to_membership(logged.membership()));
+        let notice = v1::MembershipNotice {
+            header: Some(v1::PeerHeader { cluster_id, from, to }),
+            log_id: logged.log_id().map(wire::to_log_id),
+            membership: Some(wire::to_membership(logged.membership())),
+        };
         let peer = self.transport.peer(id, &address, Lane::Control);
         // Sent again while the member is silent.
         drop(tokio::time::timeout(self.call_timeout, peer.notify(notice)).await);

@@ -262,9 +262,7 @@ impl Rivals {
         if self.known.lock().is_exiting {
             return Err(PeerError::new(PeerErrorKind::NotReady, "it is stopping"));
         }
-        let mut response = v1::CompareResponse::default();
-        response.receiver = Some(report.wire);
-        Ok(response)
+        Ok(v1::CompareResponse { receiver: Some(report.wire) })
     }
 
     fn note_request(&self, sender: &Report) {
@@ -376,10 +374,11 @@ impl Rivals {
 
         let view = self.members.published.load();
         let state = state_after_log(&self.parts.storage, &view).await?;
-        let mut leases = ClusterLeases::default();
-        leases.restore_epoch = state.identity().restore_epoch.get();
-        leases.ttl_ms = holders_ttl_ms(&state, began);
-        leases.revision = beyond_raised_revision(&state).map_or(0, Revision::get);
+        let leases = ClusterLeases {
+            restore_epoch: state.identity().restore_epoch.get(),
+            ttl_ms: holders_ttl_ms(&state, began),
+            revision: beyond_raised_revision(&state).map_or(0, Revision::get),
+        };
         let summary =
             LogSummary { last_entry, began, last_write: writes::of_state(&state), leases };
         *cached = Some(summary);

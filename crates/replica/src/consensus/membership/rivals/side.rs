@@ -69,8 +69,7 @@ impl Side {
 
     /// The side of a cluster that is about to be made from the `former` ones. It is newer than all that exist.
     pub(crate) fn planned(name: &str, former: &[u64]) -> Self {
-        let mut lineage = Lineage::default();
-        lineage.former_cluster_ids = former.to_vec();
+        let lineage = Lineage { former_cluster_ids: former.to_vec(), ..Default::default() };
         let restore_epoch = u64::MAX;
         Self { name: name.to_owned(), restore_epoch, lineage: Some(lineage), ..Self::default() }
     }

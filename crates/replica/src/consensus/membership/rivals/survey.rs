@@ -114,8 +114,8 @@ impl Rivals {
         let asked = targets.iter().map(|(address, id)| async move {
             let transport = if id.is_some() { &self.members.transport } else { &self.parts.direct };
             let peer = transport.peer(id.unwrap_or(MemberId(0)), address, Lane::Control);
-            let mut request = v1::CompareRequest::default();
-            request.sender = Some(own.wire.clone());
+            let request =
+                v1::CompareRequest { sender: Some(own.wire.clone()), ..Default::default() };
             Report::ask(peer.as_ref(), address, request, timeout).await
         });
         join_all(asked).await.into_iter().flatten().flatten().collect()

@@ -21,13 +21,13 @@ pub(super) fn compare(one: &WritePosition, other: &WritePosition) -> Ordering {
 /// Returns the last write as `state` has it.
 pub(super) fn of_state(state: &State) -> WritePosition {
     let write = last_write(state);
-    let mut position = WritePosition::default();
-    position.restore_epoch = write.restore_epoch;
-    position.cluster_id = write.cluster_id;
-    position.term = write.term;
-    position.revision = write.revision;
-    position.count = write.count;
-    position
+    WritePosition {
+        restore_epoch: write.restore_epoch,
+        cluster_id: write.cluster_id,
+        term: write.term,
+        revision: write.revision,
+        count: write.count,
+    }
 }
 
 /// Returns the last write that a new cluster inherits from `state`, whose cluster has this lineage.
@@ -41,11 +41,12 @@ pub(crate) fn inherited_write(state: &State, lineage: Option<&Lineage>) -> Write
 }
 
 pub(super) fn at_revision(cluster: Identity, revision: u64) -> WritePosition {
-    let mut position = WritePosition::default();
-    position.restore_epoch = cluster.restore_epoch.get();
-    position.cluster_id = cluster.cluster_id.get();
-    position.revision = revision;
-    position
+    WritePosition {
+        restore_epoch: cluster.restore_epoch.get(),
+        cluster_id: cluster.cluster_id.get(),
+        revision,
+        ..Default::default()
+    }
 }
 
 /// Returns `write` if `cluster` has accepted it, and otherwise what it has inherited.
