@@ -67,7 +67,7 @@ pub(crate) async fn follow(
     Ok(is_paused)
 }
 
-/// If this node's stop ends the quorum, waits until the other copies have saved their shards and ended their jobs.
+/// If this node's stop ends the quorum, waits until the other workers have saved their shards and ended their jobs.
 #[cfg_attr(not(feature = "coordinator-core"), expect(dead_code, reason = "only a node has a vote"))]
 pub(crate) async fn save_other_copies<'a>(background: &Background, ends_quorum: EndsQuorum<'a>) {
     let sets = std::mem::take(&mut *background.served.lock());
@@ -107,7 +107,7 @@ impl Work {
         tracing::error!(
             key = self.key(),
             cause,
-            "the quorum ends before the other copies have saved their shards or ended their jobs"
+            "the quorum ends before the other workers have saved their shards or ended their jobs"
         );
     }
 
@@ -128,7 +128,7 @@ impl Work {
                 }
                 if let Err(error) = self.write_key(client, session).await {
                     // A leader change fails a write early. A lost quorum fails this read too.
-                    tracing::debug!(key, %error, "cannot pause the other copies; retrying");
+                    tracing::debug!(key, %error, "cannot pause the other workers; retrying");
                     client.get(key).await?;
                 }
             }

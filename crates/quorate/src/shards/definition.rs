@@ -100,7 +100,6 @@ pub(super) async fn create(
                 }
                 tokio::time::sleep(RETRY_AFTER).await;
             }
-
             Err(error) => return Err(error.into()),
         }
     }

@@ -45,7 +45,7 @@ pub async fn enroll(
     let present = found.count;
     if found.is_resized && !copy.is_resizable {
         return Err(Error::Invalid(format!(
-            "shard set {name} was resized to {present} shards, so each copy needs the option `resizable`"
+            "shard set {name} was resized to {present} shards, so each worker needs the option `resizable`"
         )));
     } else if *count > present {
         tracing::warn!(

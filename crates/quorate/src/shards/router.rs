@@ -124,7 +124,7 @@ impl Router {
                 set: self.0.definition.name.to_string(),
                 shard: self.0.table.number(hash),
                 waited: began.elapsed(),
-                cause: "a handoff on this copy is overdue, and may be waiting for this request".to_owned(),
+                cause: "a handoff on this worker is overdue, and may be waiting for this request".to_owned(),
             }),
         }
     }
@@ -153,11 +153,11 @@ impl Router {
         let own = self.0.table.denial().or_else(|| self.0.table.load_problem(shard));
         let cause = match (own, self.0.table.problem()) {
             (Some(cause), _) => cause,
-            _ if self.0.table.is_abandoned() => "the last copy has left the set".to_owned(),
+            _ if self.0.table.is_abandoned() => "the last worker has left the set".to_owned(),
             (_, Some(problem)) => format!("the shard map is outdated: {problem}"),
             _ => {
                 format!(
-                    "its handoff is slow, no copy serves the set, or a policy such as the restart grace holds the shard; \
+                    "its handoff is slow, no worker serves the set, or a policy such as the restart grace holds the shard; \
                      see `quorate partition explain {set}/{shard}`"
                 )
             }

@@ -81,7 +81,7 @@ impl<'a> Serving<'a> {
     /// Stops requests and the task, whose handle ends.
     pub(super) fn suspend(&self) {
         self.shard.end_handle();
-        let cause = "this copy is suspended until a coordinator confirms its session";
+        let cause = "this worker is suspended until a coordinator confirms its session";
         self.owner.table.explain(self.shard.number(), cause);
     }
 

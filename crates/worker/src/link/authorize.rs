@@ -114,7 +114,6 @@ impl Permit {
         }
         match self.authorizer.checker.check(vec![self.grant.sender(network)]).await {
             Ok(verdicts) => verdicts.iter().try_for_each(enforce)?,
-
             Err(error) => {
                 let why = format!("the worker cannot check permissions: {error}");
                 return Err(Status::failed_precondition(why));

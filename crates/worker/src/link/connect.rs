@@ -126,7 +126,6 @@ pub(crate) async fn connect(
     let incoming = match timeout(GREETING_TIMEOUT, answered).await {
         Ok(Ok((incoming, Some(v1::LinkFrame { greeting: Some(_), .. })))) => incoming,
         Ok(Ok(_)) => return Err(CallError::Refused("it did not identify itself".into())),
-
         Ok(Err(status)) => return Err(CallError::of_status(&status, CallError::Refused)),
         Err(_) => {
             return Err(CallError::Refused(format!("no response within {GREETING_TIMEOUT:?}")));

@@ -189,7 +189,7 @@ fn enforce(id: AllocationId) -> Action {
 
 fn restore(pool: &Name, grants: &[(AllocationId, Epoch)]) -> Action {
     let command = Command::Pool(PoolCommand::Restore(grants.to_vec()));
-    let reason = format!("pool {pool}: {} revoked grants are no longer needed", grants.len());
+    let reason = format!("pool {pool}: {} revoked allocations are no longer needed", grants.len());
     Action { command, reason, tally: ActionCount::Planned(Vec::new()) }
 }
 

@@ -49,7 +49,7 @@ pub(super) fn lost(context: &HealthContext, _: &mut Ages) -> Findings {
     for pool in state.pools_named() {
         for network in state.networks_of(pool).filter(|it| has_lost_pool(state, it, pool)) {
             let message = format!(
-                "its partitions get no grants, because its team has lost the permission \"write pools:{pool}\""
+                "its partitions get no allocations, because its team has lost the permission \"write pools:{pool}\""
             );
             findings.insert(network.to_string(), Finding::new(Severity::Warning, message));
         }

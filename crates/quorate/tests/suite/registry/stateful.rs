@@ -50,7 +50,7 @@ async fn loads_and_saves_run_concurrently_and_are_retried() {
     soon("the stop", shards.stop()).await.unwrap();
     assert!(client.metrics().render().contains("quorate_shards_handed_off_total{set=\"carts\"} 8"));
     let error = router.route("k").await.unwrap_err().to_string();
-    assert!(error.contains("the last copy has left"), "{error}");
+    assert!(error.contains("the last worker has left"), "{error}");
 }
 
 #[tokio::test(crate = "simulated")]
