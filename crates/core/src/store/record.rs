@@ -278,7 +278,7 @@ pub struct Partition {
     pub load_ppm: u64,
     /// The current owner, if any.
     pub owner: Option<Owner>,
-    /// The epoch of the last grant, or of the last change to the processes while owned.
+    /// The epoch of the last grant, or of the last change to the processes since the first grant.
     pub epoch: Option<Epoch>,
     /// The ownership state.
     pub state: PartitionState,

@@ -108,7 +108,7 @@ pub const LEVELS: &[(Level, &str)] = &[
          state; lost state is recorded; a session opens together with its first write; a follower's request for a read index \
          counts toward the quorum; a failover leaves an event; a drained worker can keep the partitions that fit nowhere else",
     ),
-    (Level(13), "the features of release 0.7.0"),
+    (Level(13), "a change of processes gives a partition a new epoch also while it has no owner"),
 ];
 
 /// From this level, workers declare their components and placement checks them.
@@ -212,6 +212,9 @@ pub(crate) const WITH_PROVISIONAL_IDS: Level = Level(12);
 pub(crate) const WITH_ELECTIONS: Level = Level(12);
 /// From this level, a drain can wait until other workers have room.
 pub(crate) const WITH_SERVING_DRAINS: Level = Level(12);
+
+/// From this level, any change of a partition's processes ends the state that its former owner has kept.
+pub(crate) const WITH_UNOWNED_EPOCHS: Level = Level(13);
 
 impl Level {
     /// The level at which every log begins. Assumed for a member or client that does not report its

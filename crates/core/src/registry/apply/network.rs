@@ -19,7 +19,7 @@ use crate::{
     base::{
         id::{Generation, Revision},
         key::{ConnectionId, Key, KeyRange, Kind, PartitionId},
-        level::{WITH_DEFINITIONS, WITH_LEAVING},
+        level::{WITH_DEFINITIONS, WITH_LEAVING, WITH_UNOWNED_EPOCHS},
         name::Name,
         resources::Resources,
     },
@@ -117,6 +117,7 @@ pub(crate) fn make(
     )?;
     draft.put(&key, network);
     policy::renumber_pins(draft, name, &partitions);
+    end_kept_state(draft, &partitions);
     let leaving = tombstones_for_moved_processes(draft, name, &partitions);
     partitions.extend(leaving);
     replace(draft, &KeyRange::in_network(Kind::Partition, name), partitions);
@@ -212,8 +213,10 @@ fn partitions(
                     state => state,
                 };
                 let same = has_processes(kept, &members) || planted(Mutation::KeptEpoch);
-                let epoch =
-                    if kept.owner.is_none() || same { kept.epoch } else { Some(draft.epoch()) };
+                // A former owner may return with the state of the last epoch, which is stale once a process has left.
+                let is_in_use = kept.owner.is_some()
+                    || (kept.epoch.is_some() && draft.state().level() >= WITH_UNOWNED_EPOCHS);
+                let epoch = if is_in_use && !same { Some(draft.epoch()) } else { kept.epoch };
                 (kept.owner.clone(), epoch, state, kept.target.clone())
             }
             _ => (None, None, PartitionState::Unassigned, None),
@@ -240,6 +243,17 @@ fn partitions(
         (key, Record::Partition(Arc::new(partition)))
     };
     members.into_iter().map(record).collect()
+}
+
+/// Denies their kept state to the owners that have returned to a partition whose processes change.
+fn end_kept_state(draft: &mut Draft<'_>, partitions: &BTreeMap<Key, Record>) {
+    for (key, record) in partitions {
+        if let (Some(id), Record::Partition(partition)) = (key.as_partition(), record)
+            && partition.epoch == Some(draft.epoch())
+        {
+            draft.remember_since(WITH_UNOWNED_EPOCHS, &id, |facts| facts.previous_epoch = None);
+        }
+    }
 }
 
 /// Builds tombstone partitions that list running processes which move to another partition, so that

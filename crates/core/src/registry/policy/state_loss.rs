@@ -79,3 +79,89 @@ pub fn continuity(
         _ => Continuity::Broken,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        ApplyNetwork, Command, Grant, Key, Level, Owner,
+        fixtures::{accept, chain, empty_state, name, partition, register_worker},
+        registry::policy::PolicyCommand,
+        registry::status::Abilities,
+    };
+
+    /// A worker that has lost its session, kept the state of `net/0`, and registered again.
+    struct Returned {
+        state: State,
+        owner: Owner,
+        kept: Epoch,
+    }
+
+    impl Returned {
+        fn at(level: Level) -> Self {
+            let mut state = empty_state();
+            accept(&mut state, &Command::RaiseLevel { to: level });
+            divide(&mut state, &[0, 0]);
+            let first = register_worker(&mut state, "a");
+            let abilities = Abilities { keeps_state: true, ..Abilities::default() };
+            accept(&mut state, &Command::Policy(PolicyCommand::Declare(first.session, abilities)));
+            grant(&mut state, &first);
+            let kept = state.partition(&partition("net/0")).unwrap().epoch.unwrap();
+
+            accept(&mut state, &Command::Policy(PolicyCommand::Crashed(first.session)));
+            let owner = register_worker(&mut state, "a");
+            Self { state, owner, kept }
+        }
+
+        fn split_and_merge(&mut self) {
+            divide(&mut self.state, &[0, 1]);
+            divide(&mut self.state, &[0, 0]);
+        }
+
+        fn continuity(&self) -> Continuity {
+            let Owner { worker, session } = &self.owner;
+            continuity(&self.state, (worker, *session), &partition("net/0"), self.kept)
+        }
+    }
+
+    /// Applies a network of two processes, with the partition of each.
+    fn divide(state: &mut State, assignment: &[u32; 2]) {
+        let mut network = chain("net", 2);
+        network.spec.policy.partitions = assignment[1] + 1;
+        let basis = state.get(&Key::network(&name("net"))).map(|record| record.modified);
+        let network = ApplyNetwork { assignment: assignment.to_vec(), basis, ..network };
+        accept(state, &Command::ApplyNetwork(network));
+    }
+
+    fn grant(state: &mut State, owner: &Owner) {
+        let grants = vec![Grant { partition: partition("net/0"), owner: owner.clone() }];
+        accept(state, &Command::AssignPartitions { grants });
+    }
+
+    #[test]
+    fn kept_state_ends_when_a_process_leaves_the_unowned_partition() {
+        let mut returned = Returned::at(Level::NEWEST);
+        assert_eq!(returned.continuity(), Continuity::Pending);
+        returned.split_and_merge();
+        assert_eq!(returned.continuity(), Continuity::Broken);
+        grant(&mut returned.state, &returned.owner);
+        assert_eq!(returned.continuity(), Continuity::Broken);
+        assert_eq!(returned.state.check(), Ok(()));
+    }
+
+    #[test]
+    fn kept_state_ends_when_a_process_leaves_before_the_returned_owner_has_asked() {
+        let mut returned = Returned::at(Level::NEWEST);
+        grant(&mut returned.state, &returned.owner);
+        assert!(matches!(returned.continuity(), Continuity::Granted(_)));
+        returned.split_and_merge();
+        assert_eq!(returned.continuity(), Continuity::Broken);
+    }
+
+    #[test]
+    fn a_log_of_level_12_replays_with_the_old_epoch() {
+        let mut returned = Returned::at(Level::new(12));
+        returned.split_and_merge();
+        assert_eq!(returned.continuity(), Continuity::Pending);
+    }
+}
