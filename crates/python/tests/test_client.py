@@ -195,6 +195,30 @@ def test_the_next_lock_uses_the_session_of_the_last_one_if_it_can(client):
     assert session_of() != last
 
 
+def test_closing_a_client_releases_its_locks_and_leaderships(client, run):
+    with pytest.raises(quorate.LockLost), client.lock("report") as lock, client.lead("chair", "me") as leadership:
+        client.close()
+        held = lock.is_held, leadership.is_held, list(client.entries("lock/report/")), client.leader("chair")
+    assert held == (False, False, [], None)
+
+    async def work(other):
+        entered = asyncio.Event()
+
+        async def hold():
+            async with other.lock("report"):
+                entered.set()
+                await asyncio.sleep(60)
+
+        holding = asyncio.create_task(hold())
+        await entered.wait()
+        await other.close()
+        assert not list(client.entries("lock/report/"))
+        with pytest.raises(quorate.LockLost):
+            await holding
+
+    run(work)
+
+
 def test_a_lock_that_nobody_waits_for_any_more_is_free(run):
     async def work(client):
         async with client.session(ttl=60) as session:

@@ -101,10 +101,13 @@ class _Turn:
         value: Text | None,
         wait: float | None,
         session: Session | float,
+        _entered: "set[_Turn]",
         _spare: _SpareSession | None = None,
     ) -> None:
         self._client, self._queue, self._value, self._wait = client, queue, value, wait
         self._session, self._spare = session, _spare
+        # The client's turns that are held now, which it releases when it is closed.
+        self._entered = _entered
         self._own: Session | None = None
         self._held: _native.HeldLock | None = None
         self._is_used = False
@@ -116,6 +119,7 @@ class _Turn:
         try:
             held = await self._take()
             self._held, self._scope = held, Scope(held)
+            self._entered.add(self)
             await self._scope.begin()
         except BaseException:
             self._held = None
@@ -161,6 +165,7 @@ class _Turn:
         return held
 
     async def _close(self) -> None:
+        self._entered.discard(self)
         own, self._own, self._is_used = self._own, None, False
         if own is not None:
             await own.__aexit__(None, None, None)

@@ -1,6 +1,7 @@
 # Made by make_sync.py from ../client.py.
 """The client of a cluster."""
 
+import contextlib
 import json
 import os
 import pathlib
@@ -13,10 +14,11 @@ from quorate import _logs, _native, views
 from quorate._native import AppliedNetwork, Condition, Hold, Leader, Record, Step, TransactionResult
 from quorate._options import Path, options
 from quorate.sync._tasks import pause
+from quorate.errors import QuorateError
 from quorate.sync.grants import Grant
 from quorate.network import Network
 from quorate.pool_values import Allocation, Amount, Capacity, Pool, Tenant, amounts, change
-from quorate.sync.sessions import Leadership, Lock, Session, _SpareSession
+from quorate.sync.sessions import Leadership, Lock, Session, _SpareSession, _Turn
 from quorate.shard_sets import ShardSet
 from quorate.sync.sharding import Router, Shards
 from quorate.sync.singletons import Singleton, SingletonContext
@@ -60,6 +62,7 @@ class Client:
         self.native = _native.Client(**found, blocking=True, timeout=timeout, reason=reason)
         self._callers: dict[tuple[str, str], _native.Caller] = {}
         self._spare = _SpareSession()
+        self._entered: set[_Turn] = set()
 
     def __enter__(self) -> Self:
         return self
@@ -75,7 +78,13 @@ class Client:
         return self.native.revision
 
     def close(self) -> None:
-        """Tells the cluster that this client is done. Not necessary, but then the cluster remembers it for a while."""
+        """Tells the cluster that this client is done. Not necessary, but then the cluster remembers it for a while.
+
+        Locks and leaderships that are still held are lost, and then released."""
+        for turn in self._entered.copy():
+            # If the cluster does not respond, it ends with its session.
+            with contextlib.suppress(QuorateError):
+                turn.native.release()
         self._callers.clear()
         if (spare := self._spare.take()) is not None:
             spare.__exit__(None, None, None)
@@ -211,13 +220,13 @@ class Client:
     def lock(self, name: str, *, wait: float | None = None, session: Session | float = 10.0) -> Lock:
         """A lock, to be taken by `with`, after at most `wait` seconds. It has a session of its own with this time to live, or
         is bound to the one that is given."""
-        return Lock(self.native, f"lock/{name}", None, wait, session, self._spare)
+        return Lock(self.native, f"lock/{name}", None, wait, session, self._entered, self._spare)
 
     def lead(
         self, election: str, value: Text = "", *, wait: float | None = None, session: Session | float = 10.0
     ) -> Leadership:
         """Takes part in an election, and leads within the `with`. `value` is what others see of the leader."""
-        return Leadership(self.native, f"elections/{election}", value, wait, session)
+        return Leadership(self.native, f"elections/{election}", value, wait, session, self._entered)
 
     def leader(self, election: str) -> Leader | None:
         """Who leads; None: nobody."""

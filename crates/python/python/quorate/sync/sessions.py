@@ -102,10 +102,13 @@ class _Turn:
         value: Text | None,
         wait: float | None,
         session: Session | float,
+        _entered: "set[_Turn]",
         _spare: _SpareSession | None = None,
     ) -> None:
         self._client, self._queue, self._value, self._wait = client, queue, value, wait
         self._session, self._spare = session, _spare
+        # The client's turns that are held now, which it releases when it is closed.
+        self._entered = _entered
         self._own: Session | None = None
         self._held: _native.HeldLock | None = None
         self._is_used = False
@@ -117,6 +120,7 @@ class _Turn:
         try:
             held = self._take()
             self._held, self._scope = held, Scope(held)
+            self._entered.add(self)
             self._scope.begin()
         except BaseException:
             self._held = None
@@ -162,6 +166,7 @@ class _Turn:
         return held
 
     def _close(self) -> None:
+        self._entered.discard(self)
         own, self._own, self._is_used = self._own, None, False
         if own is not None:
             own.__exit__(None, None, None)
