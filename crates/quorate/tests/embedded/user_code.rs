@@ -135,13 +135,19 @@ async fn a_thousand_waiters_of_one_client_are_all_served() {
     create_slots(&client).await;
     let first = client.pool("slots").acquire([("slot", 1)]).await.unwrap();
 
-    let waiters = (0..1_000).map(|_| {
-        let acquire = client.pool("slots").acquire([("slot", 1)]);
-        tokio::spawn(async move { acquire.await.unwrap().release().await.unwrap() })
-    });
-    let waiters: Vec<_> = waiters.collect();
-    until("all are queued", async || client.list_pools().await.unwrap().value[0].waiting == 1_000)
+    // In waves, since a busy machine cannot queue them all within the timeout of one call.
+    let mut waiters = Vec::new();
+    for queued in (50..=1_000).step_by(50) {
+        for _ in 0..50 {
+            let acquire = client.pool("slots").acquire([("slot", 1)]);
+            waiters
+                .push(tokio::spawn(async move { acquire.await.unwrap().release().await.unwrap() }));
+        }
+        until("they are queued", async || {
+            client.list_pools().await.unwrap().value[0].waiting == queued
+        })
         .await;
+    }
     drop(first);
     for waiter in join_all(waiters).await {
         waiter.unwrap();
