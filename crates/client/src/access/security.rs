@@ -12,7 +12,7 @@ use crate::access::token_file::TokenFile;
 /// and connects without TLS. Files are reloaded when they change. Clones share the loaded data.
 ///
 /// ```no_run
-/// use quorate_client::{Client, ClientConfig, security::{Files, Security}};
+/// use quorate_client::{Client, ClientConfig, access::security::{Files, Security}};
 ///
 /// # fn example() -> Result<(), Box<dyn std::error::Error>> {
 /// let own = Some(("alice.pem".into(), "alice.key".into()));
