@@ -39,7 +39,9 @@ pub use crate::{
     },
     keys::{
         apply::validate::LABEL_BYTES_MAX,
-        reserved::{ELECTIONS, LOCKS, NETWORKS, network_key, usage_prefix},
+        reserved::{
+            ELECTIONS, LOCKS, NETWORKS, network_key, network_of_key, session_of_place, usage_prefix,
+        },
     },
     registry::{
         policy::timing,

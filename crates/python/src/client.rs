@@ -188,6 +188,11 @@ impl Client {
         transaction.commit(py, builder, self.face)
     }
 
+    /// Like `transaction`, but its puts keep the deadlines and sessions of their entries.
+    fn update(&self, py: Python<'_>, transaction: Transaction<'_>) -> PyResult<Py<PyAny>> {
+        transaction.commit(py, self.client.checked()?.transaction().keep_lifetimes(), self.face)
+    }
+
     /// Watches entries for changes, optionally starting with a snapshot.
     fn watch(
         &self,

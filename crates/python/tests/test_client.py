@@ -35,6 +35,9 @@ def test_text_and_bytes_come_back(client):
 def test_entries_expire(client):
     client.put("ttl/kept", "1", ttl=3_600)
     assert abs(client.expires_at("ttl/kept") - time.time() - 3_600) < PATIENCE_S
+    deadline = client.expires_at("ttl/kept")
+    client.update("ttl/kept", lambda value: value + b"1")
+    assert client.expires_at("ttl/kept") == deadline
     client.put("ttl/kept", "2")
     assert client.expires_at("ttl/kept") is None
     client.put("ttl/put", "1", ttl=0.05)

@@ -67,11 +67,12 @@ impl Operation for PutExpiring {
     }
 }
 
-/// Commits a transaction in which some puts have a TTL.
+/// Commits a transaction in which some puts have a TTL, or keep one.
 #[derive(Debug, Clone)]
 pub(crate) struct CommitExpiring {
     pub(crate) transaction: Transaction,
     pub(crate) ttls: Ttls,
+    pub(crate) keep_lifetimes: bool,
 }
 
 impl Operation for CommitExpiring {
@@ -92,6 +93,7 @@ impl Operation for CommitExpiring {
             context: _,
         } = self.transaction.clone().into();
         Ttls { success: it.success_ttl_ms, failure: it.failure_ttl_ms, .. } = self.ttls.clone();
+        it.keep_lifetimes = self.keep_lifetimes;
         it.context = carried.context;
         it
     }

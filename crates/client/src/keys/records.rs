@@ -141,7 +141,7 @@ impl Client {
         Call::new(self, Count { range: range.into_range() })
     }
 
-    /// Deletes entries, or resets settings to their defaults.
+    /// Deletes entries, or resets settings to their defaults. A range spares the keys of held locks and of existing networks.
     pub fn delete(&self, range: impl IntoRange) -> Call<Delete> {
         Call::new(self, Delete { range: range.into_range(), return_previous: false })
     }

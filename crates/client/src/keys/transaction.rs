@@ -49,6 +49,7 @@ impl Client {
             client: self.clone(),
             transaction,
             ttls: Ttls::default(),
+            keep_lifetimes: false,
             fenced: None,
             branch: Branch::Success,
         }
@@ -62,6 +63,7 @@ pub struct TransactionBuilder {
     client: Client,
     transaction: Transaction,
     ttls: Ttls,
+    keep_lifetimes: bool,
     branch: Branch,
     /// Tracks the commit, if it is a write through an owned partition.
     pub(crate) fenced: Option<Arc<FencedWrites>>,
@@ -172,7 +174,15 @@ impl TransactionBuilder {
         self
     }
 
-    /// Deletes entries.
+    /// Makes the transaction's puts keep what ends their entries: the deadline, unless the put has a [TTL](Self::ttl), and
+    /// the session, unless it is [bound](Self::put_bound). Use it to change a value that you have read. Below feature
+    /// level 13 it has no effect.
+    pub fn keep_lifetimes(mut self) -> Self {
+        self.keep_lifetimes = true;
+        self
+    }
+
+    /// Deletes entries. A range spares the keys of held locks and of existing networks.
     pub fn delete(self, range: impl IntoRange) -> Self {
         self.delete_with(range, Previous::Omit)
     }
@@ -192,8 +202,8 @@ impl TransactionBuilder {
     /// Commits the transaction. The response reports which branch ran, with a result for each of
     /// its operations.
     pub fn commit(self) -> Call<Commit> {
-        let Self { client, transaction, ttls, fenced, .. } = self;
-        Call::new(&client, Commit { transaction, ttls, fenced })
+        let Self { client, transaction, ttls, keep_lifetimes, fenced, .. } = self;
+        Call::new(&client, Commit { transaction, ttls, keep_lifetimes, fenced })
     }
 
     fn step(mut self, step: Step) -> Self {
@@ -219,6 +229,7 @@ fn put_record(key: &Key, value: Bytes) -> Record {
 pub struct Commit {
     transaction: Transaction,
     ttls: Ttls,
+    keep_lifetimes: bool,
     fenced: Option<Arc<FencedWrites>>,
 }
 
@@ -243,11 +254,12 @@ impl Operation for Commit {
 
     fn run_call(call: Call<Self>) -> BoxFuture<'static, Result<Response<Self::Output>, Error>> {
         let fenced = call.operation.fenced.clone().map(|it| (it, call.client.clone()));
-        let running = if call.operation.ttls.is_empty() {
+        let running = if call.operation.ttls.is_empty() && !call.operation.keep_lifetimes {
             call.run()
         } else {
-            let Self { transaction, ttls, .. } = call.operation.clone();
-            call.step(Call::new(&call.client, CommitExpiring { transaction, ttls })).run()
+            let Self { transaction, ttls, keep_lifetimes, .. } = call.operation.clone();
+            let commit = CommitExpiring { transaction, ttls, keep_lifetimes };
+            call.step(Call::new(&call.client, commit)).run()
         };
         match fenced {
             Some((writes, client)) => Box::pin(writes.track(client, running)),

@@ -39,9 +39,12 @@ pub(crate) enum AccountCommand {
     Set {
         /// Name of the account: the name in its certificate, or the prefix of its tokens
         name: AccountName,
-        /// Roles of the account; without any, it has no permissions
+        /// Roles of the account; a new account without any has no permissions
         #[arg(long, value_name = "ROLE,...", value_delimiter = ',')]
         role: Vec<Name>,
+        /// Remove all roles of an existing account
+        #[arg(long, conflicts_with = "role")]
+        no_roles: bool,
     },
     /// Delete an account and its tokens
     #[command(after_help = ACCOUNT_DELETE_EXAMPLES)]
@@ -110,7 +113,7 @@ does not exist, they have full access where TLS is optional, and none where it i
 
 Examples:
   quorate account set web --role orders,prices
-  quorate account set anonymous                     deny unauthenticated clients everything";
+  quorate account set anonymous --no-roles          deny unauthenticated clients everything";
 
 const ACCOUNT_DELETE_EXAMPLES: &str = "\
 Examples:

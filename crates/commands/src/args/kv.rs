@@ -226,6 +226,8 @@ impl KvDelete {
 const DELETE_EXAMPLES: &str = "\
 Exit code 3 if KEY does not exist. A prefix that matches no key is not an error.
 
+The keys of held locks and existing networks stay. Exit code 1 if there were no others.
+
 A prefix is deleted at one revision if it fits into one transaction (100,000 keys or 64 MiB by
 default). A larger one is deleted in several, in key order; if that is interrupted, run it again.
 

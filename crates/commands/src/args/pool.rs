@@ -13,7 +13,7 @@ use super::{Follow, values};
 /// What to do with pools.
 #[derive(Debug, Subcommand)]
 pub(crate) enum PoolCommand {
-    /// Create a resource pool, or replace its capacity, tenants and policy
+    /// Create a resource pool; fails if it exists with other settings
     Create(PoolCreate),
     /// Change some settings of a pool, and leave the others as they are
     Set(PoolSet),
@@ -31,7 +31,7 @@ pub(crate) enum PoolCommand {
     },
 }
 
-/// Creates or replaces a pool.
+/// Creates a pool.
 #[derive(Debug, Args)]
 #[command(
     after_help = CREATE_EXAMPLES,

@@ -39,7 +39,7 @@ pub(super) async fn run_role(context: &Context, command: RoleCommand) -> Result<
             context.output.rows(&rows.collect::<Vec<_>>())
         }
         RoleCommand::Set { name, allow } => {
-            allow.iter().for_each(super::wildcard::check_permission);
+            allow.iter().try_for_each(super::wildcard::check_permission)?;
             let role = Role { permissions: allow.into_iter().collect() };
             changed(context, "role", name.as_str(), client.put_role(&name, role)).await
         }
@@ -64,7 +64,10 @@ pub(super) async fn run_account(context: &Context, command: AccountCommand) -> R
                 .map(|(name, it)| UsedAccountRow::new(AccountRow::new(name, &it.value), &uses));
             context.output.rows(&rows.collect::<Vec<_>>())
         }
-        AccountCommand::Set { name, role } => {
+        AccountCommand::Set { name, role, no_roles } => {
+            if role.is_empty() && !no_roles {
+                require_no_roles(context, &name).await?;
+            }
             changed(context, "account", name.as_str(), client.put_account(&name, role)).await
         }
         AccountCommand::Delete { name } => {
@@ -80,6 +83,19 @@ pub(super) async fn run_account(context: &Context, command: AccountCommand) -> R
             done(context, &what, name.as_str(), "revoked", revoked).await
         }
     }
+}
+
+/// Refuses to go on if the account has roles, which a command that names none would take from a running service.
+async fn require_no_roles(context: &Context, name: &AccountName) -> Result<()> {
+    let found = context.client()?.list_access().await.map_err(|error| context.explain(&error))?;
+    let accounts = found.value.accounts.iter().filter(|(other, _)| other == name);
+    let roles: Vec<_> =
+        accounts.flat_map(|(_, it)| it.value.roles.iter()).map(Name::as_str).collect();
+    if roles.is_empty() {
+        return Ok(());
+    }
+    let failure = Failure::usage(format!("account {name} keeps its roles: {}", roles.join(", ")));
+    Err(failure.hint("--role replaces them, and --no-roles removes them").into())
 }
 
 /// Asks every member when tokens were last used. Without the permission to list them, it asks the command's endpoints.

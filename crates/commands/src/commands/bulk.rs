@@ -35,15 +35,24 @@ impl Bulk {
     }
 
     /// Passes over the range once, so it ends even while others write there. Returns the revision at its end.
+    ///
+    /// Every step begins where the range does, so that the cluster spares the same keys as it would in one step.
     pub(super) async fn delete(&self, range: &KeyRange) -> Result<Revision, Error> {
         let (mut rest, mut size) = (range.clone(), DELETED_KEYS_MAX);
         loop {
             let page = self.client.keys(rest.clone()).without_count().limit(size).await?;
             let keys = &page.value.keys;
-            let (Some((first, _)), Some((last, _))) = (keys.first(), keys.last()) else {
-                return Ok(page.revision());
+            let (step, next) = match (range, keys.last()) {
+                (KeyRange::Prefix(_, prefix), Some((last, _))) if page.value.more => {
+                    let after = Bytes::from([&last.bytes[..], &[0]].concat());
+                    (
+                        bounds(prefix.clone(), last.bytes.clone()),
+                        Some(bounds(after, prefix_end(prefix))),
+                    )
+                }
+                _ => (range.clone(), None),
             };
-            let reply = match delete_between(self.transaction(), first, last).commit().await {
+            let reply = match self.transaction().delete(step).commit().await {
                 Ok(reply) => reply,
                 Err(error) => {
                     size = halved(keys.len(), error)?;
@@ -55,10 +64,8 @@ impl Bulk {
                     self.done.fetch_add(*deleted, Ordering::Relaxed);
                 }
             }
-            let (KeyRange::Prefix(_, prefix), true) = (range, page.value.more) else {
-                return Ok(reply.revision());
-            };
-            rest = bounds(last.bytes.clone(), prefix_end(prefix));
+            let Some(next) = next else { return Ok(reply.revision()) };
+            rest = next;
         }
     }
 

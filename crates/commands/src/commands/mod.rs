@@ -84,7 +84,7 @@ async fn dispatch(context: &Context, command: Command) -> Result<ExitCode> {
         let message = "--output toml is for `network get`, which prints a network as a file";
         return Err(Failure::usage(message.to_owned()).into());
     }
-    wildcard::check_command(&command);
+    wildcard::check_command(context, &command).await?;
     let done = match command {
         // These exit with the code of the command that they run.
         Command::Lock(args) => return lock::run(context, args).await,

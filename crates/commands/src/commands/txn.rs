@@ -19,7 +19,7 @@ use super::{Context, wildcard};
 use crate::{
     args::KvTxn,
     failure::Failure,
-    output::{note, records::EntryRow, text},
+    output::{records::EntryRow, text},
     txn,
 };
 
@@ -47,16 +47,11 @@ enum ResultRow {
 pub(super) async fn run(context: &Context, args: KvTxn) -> Result<()> {
     let source = read(&args)?;
     let source_lines = source.iter().flat_map(|text| text.lines());
-    if let Some((line, word)) = txn::misquoted(source_lines.clone()) {
-        note(&format!(
-            "warning: line {line}: the quotes are part of {word}; only straight double quotes enclose text"
-        ));
-    }
     let transaction = txn::parse(source_lines).map_err(|error| {
         Failure::usage(format!("line {}: {}", error.line, error.message))
             .hint("`quorate kv txn --help` describes the format of the lines")
     })?;
-    check_prefixes(&transaction);
+    check_prefixes(context, &transaction).await?;
     let has_else = !transaction.failure.is_empty();
     let builder = match args.ttl {
         Some(ttl) => expiring(&context.client()?, transaction, ttl),
@@ -76,17 +71,20 @@ pub(super) async fn run(context: &Context, args: KvTxn) -> Result<()> {
     .into())
 }
 
-fn check_prefixes(transaction: &Transaction) {
+async fn check_prefixes(context: &Context, transaction: &Transaction) -> Result<()> {
     let operations = transaction.success.iter().chain(&transaction.failure);
     let ranges = operations.filter_map(|operation| match operation {
         Operation::Get { range, .. } | Operation::Delete { range, .. } => Some(range),
         Operation::Put { .. } => None,
     });
-    for range in transaction.preconditions.iter().map(|it| &it.target).chain(ranges) {
+    let ranges: Vec<_> =
+        transaction.preconditions.iter().map(|it| &it.target).chain(ranges).collect();
+    for range in ranges {
         if let KeyRange::Prefix(_, prefix) = range {
-            wildcard::check_prefix(prefix);
+            wildcard::check_prefix(context, prefix).await?;
         }
     }
+    Ok(())
 }
 
 /// Gives a TTL to every put of a parsed transaction.

@@ -1,14 +1,18 @@
-//! Warns of a misplaced or missing `*`. Roles spell a prefix with it, but everywhere else it is an ordinary character.
+//! Refuses a misplaced or missing `*`. Roles spell a prefix with it, but everywhere else it is an ordinary character.
 
+use anyhow::Result;
+use quorate_client::entries;
 use quorate_core::Permission;
 
+use super::Context;
 use crate::{
     args::{Command, KvCommand, QuotaCommand, Selection},
-    output::{note, text::cell},
+    failure::Failure,
+    output::text::cell,
 };
 
-/// Warns if the prefix among a command's arguments has a `*`.
-pub(super) fn check_command(command: &Command) {
+/// Checks the prefix among a command's arguments.
+pub(super) async fn check_command(context: &Context, command: &Command) -> Result<()> {
     let prefix = match command {
         Command::Kv(KvCommand::Export { prefix } | KvCommand::Usage { prefix }) => Some(&**prefix),
         Command::Kv(KvCommand::Get(args)) => args.prefix.then_some(&*args.key),
@@ -19,28 +23,32 @@ pub(super) fn check_command(command: &Command) {
         Command::Quota(QuotaCommand::Set { scope, .. }) => scope.prefix.as_deref(),
         _ => None,
     };
-    if let Some(prefix) = prefix {
-        check_prefix(prefix.as_bytes());
-    }
+    check_prefix(context, prefix.unwrap_or_default().as_bytes()).await
 }
 
-/// Warns if a permission names what looks like a prefix without a `*`.
-pub(super) fn check_permission(permission: &Permission) {
-    if permission.names.ends_with('/') {
-        let text = cell(permission.to_string().as_bytes());
-        note(&format!("warning: '{text}' matches only that exact name; did you mean '{text}*'?"));
+/// Refuses a permission that names what looks like a prefix without a `*`.
+pub(super) fn check_permission(permission: &Permission) -> Result<(), Failure> {
+    if !permission.names.ends_with('/') {
+        return Ok(());
     }
+    let text = cell(permission.to_string().as_bytes());
+    let failure = Failure::usage(format!("'{text}' would match only that exact name"));
+    Err(failure.hint(format!("did you mean '{text}*'?")))
 }
 
-/// Warns if a prefix has a `*`. That is no error, since keys may contain one.
-pub(super) fn check_prefix(prefix: &[u8]) {
-    let advice = match prefix.iter().position(|byte| *byte == b'*') {
-        None => return,
-        Some(0) => "for all keys, give no prefix".to_owned(),
-        Some(at) => format!("did you mean '{}'?", cell(&prefix[..at])),
+/// Refuses a prefix with a `*`, unless some key does have one there.
+pub(super) async fn check_prefix(context: &Context, prefix: &[u8]) -> Result<()> {
+    let Some(at) = prefix.iter().position(|byte| *byte == b'*') else { return Ok(()) };
+    let literal = context.client()?.keys(entries(prefix[..=at].to_vec()));
+    let found = literal.without_count().limit(1).await.map_err(|error| context.explain(&error))?;
+    if !found.value.keys.is_empty() {
+        return Ok(());
+    }
+
+    let advice = match at {
+        0 => "for all keys, give no prefix".to_owned(),
+        _ => format!("did you mean '{}'?", cell(&prefix[..at])),
     };
-    note(&format!(
-        "warning: * is not a wildcard here, so the prefix '{}' matches only keys with a literal *; {advice}",
-        cell(prefix)
-    ));
+    let message = format!("* is not a wildcard here, and no key begins with '{}'", cell(prefix));
+    Err(Failure::usage(message).hint(advice).into())
 }

@@ -47,16 +47,6 @@ pub(crate) fn parse<'a>(
     Ok(transaction)
 }
 
-/// Returns the first word that is in quotes of another kind than the double ones, with the number of its line.
-pub(crate) fn misquoted<'a>(lines: impl IntoIterator<Item = &'a str>) -> Option<(usize, String)> {
-    const OPENING: [char; 4] = ['\'', '\u{2018}', '\u{201c}', '\u{201e}'];
-    (1..).zip(lines).find_map(|(number, line)| {
-        let words = split(line).ok()?;
-        let word = words.iter().filter_map(Word::plain).find(|word| word.starts_with(OPENING))?;
-        Some((number, word.to_owned()))
-    })
-}
-
 fn add_line(transaction: &mut Transaction, line: &str) -> Result<(), String> {
     let words = split(line)?;
     let Some((first, rest)) = words.split_first() else { return Ok(()) };

@@ -2,6 +2,7 @@
 //!
 //! A word ends at a space, or stands in double quotes, where `\"`, `\\`, `\n`, `\t` and `\xHH` (a
 //! byte) are escapes. Outside quotes nothing is special but a leading `#`, which begins a comment.
+//! A word that begins with another kind of quote is an error, since its writer hardly meant the quote as text.
 
 use std::{fmt, iter::Peekable, str::Chars};
 
@@ -43,6 +44,12 @@ pub(super) fn split(line: &str) -> Result<Vec<Word>, String> {
         match first {
             c if c.is_whitespace() => {}
             '"' => words.push(quoted(&mut chars)?),
+            '\'' | '\u{2018}' | '\u{201c}' | '\u{201e}' => {
+                let word = plain(first, &mut chars);
+                return Err(format!(
+                    "only straight double quotes enclose text, not those of {word}"
+                ));
+            }
             c => words.push(plain(c, &mut chars)),
         }
     }
@@ -116,7 +123,17 @@ mod tests {
 
     #[test]
     fn broken_quotes_are_errors() {
-        for line in [r#"""#, r#""a"#, r#""a\"#, r#""\q""#, r#""\x1""#, r#""\xzz""#, r#""a"b"#] {
+        for line in [
+            r#"""#,
+            r#""a"#,
+            r#""a\"#,
+            r#""\q""#,
+            r#""\x1""#,
+            r#""\xzz""#,
+            r#""a"b"#,
+            "'a'",
+            "\u{201c}a\u{201d}",
+        ] {
             assert!(split(line).is_err(), "{line}");
         }
     }

@@ -37,7 +37,7 @@ mod isolation_tests;
 pub(crate) mod listing;
 pub(crate) mod lost_pools;
 mod need;
-mod permission;
+pub(crate) mod permission;
 pub(crate) mod quota;
 #[cfg(test)]
 mod tests;

@@ -127,9 +127,10 @@ impl Command {
         use Right::{Admin, Write};
         let one = |right, key| (vec![Need::of(right, key)], vec![]);
         match self {
-            Self::Transaction(transaction) | Self::Expiry(ExpiryCommand::Write(transaction, _)) => {
-                (transaction.needs(), transaction.sessions())
-            }
+            Self::Transaction(transaction)
+            | Self::Expiry(
+                ExpiryCommand::Write(transaction, _) | ExpiryCommand::Update(transaction, _),
+            ) => (transaction.needs(), transaction.sessions()),
             Self::ApplyNetwork(command)
             | Self::ReshapeNetwork(ReshapeNetwork { network: command, described: _ }) => {
                 (command.needs(), vec![])

@@ -141,7 +141,7 @@ impl Permission {
 }
 
 /// Returns whether every possible key in `range` starts with `stem`.
-pub(super) fn is_within(range: &KeyRange, stem: &[u8]) -> bool {
+pub(crate) fn is_within(range: &KeyRange, stem: &[u8]) -> bool {
     match range {
         KeyRange::Single(key) => key.bytes.starts_with(stem),
         KeyRange::Prefix(_, bytes) => bytes.starts_with(stem),

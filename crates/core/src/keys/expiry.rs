@@ -7,8 +7,8 @@
 //! [`Entry`](crate::Entry) is frozen, so deadlines are kept beside the entries, and appear in
 //! checkpoints as records of the internal [`Kind::Expiry`].
 //!
-//! Invariants: a deadline belongs to one version of an entry, and any change of the entry removes
-//! it. An entry never expires before its deadline.
+//! Invariants: a deadline belongs to one version of an entry, so a write that keeps it sets it
+//! again. An entry never expires before its deadline.
 
 use std::sync::Arc;
 
@@ -20,6 +20,7 @@ use crate::{
     base::{
         id::Revision,
         key::{Key, Kind},
+        level::WITH_KEPT_DEADLINES,
     },
     store::{
         command::{Command, Operation, Transaction},
@@ -42,6 +43,9 @@ pub enum ExpiryCommand {
     Write(Transaction, Ttls),
     /// Deletes a batch of the entries that are due, the longest overdue first.
     Expire,
+    /// Like `Write`, but a put keeps the deadline and the session that its entry had before the transaction, unless it
+    /// names others.
+    Update(Transaction, Ttls),
 }
 
 /// The TTLs of a transaction's operations by position, in milliseconds. 0 or absent means none.
@@ -74,8 +78,7 @@ pub(crate) struct Deadlines {
 /// Returns when an entry expires, in milliseconds since 1970. `None` if it is absent or has no TTL.
 #[must_use]
 pub fn expires_at_ms(state: &State, key: &Key) -> Option<u64> {
-    let found = state.deadlines.by_key.get(&key.bytes).filter(|_| key.kind == Kind::Entry);
-    found.map(|(deadline, _)| deadline.at_ms)
+    state.deadlines.of(key).map(|deadline| deadline.at_ms)
 }
 
 /// Returns the earliest deadline, in milliseconds since 1970.
@@ -88,7 +91,8 @@ pub fn next_expiry_ms(state: &State) -> Option<u64> {
 #[must_use]
 pub fn transaction_of(command: &Command) -> Option<&Transaction> {
     match command {
-        Command::Transaction(it) | Command::Expiry(ExpiryCommand::Write(it, _)) => Some(it),
+        Command::Transaction(it)
+        | Command::Expiry(ExpiryCommand::Write(it, _) | ExpiryCommand::Update(it, _)) => Some(it),
         _ => None,
     }
 }
@@ -123,6 +127,16 @@ impl Ttls {
         }
     }
 
+    /// Returns the command that runs `transaction` as an [update](ExpiryCommand::Update), if `state` has the feature level
+    /// for that.
+    #[must_use]
+    pub fn update(self, transaction: Transaction, state: &State) -> Command {
+        match state.level() >= WITH_KEPT_DEADLINES {
+            true => Command::Expiry(ExpiryCommand::Update(transaction, self)),
+            false => self.command(transaction),
+        }
+    }
+
     /// Checks both branches, without looking at records.
     ///
     /// # Errors
@@ -153,6 +167,10 @@ impl Deadline {
 impl Deadlines {
     pub(crate) fn count(&self) -> usize {
         self.by_key.len()
+    }
+
+    pub(crate) fn of(&self, key: &Key) -> Option<Deadline> {
+        self.by_key.get(&key.bytes).filter(|_| key.kind == Kind::Entry).map(|(it, _)| *it)
     }
 
     pub(crate) fn sum(&self) -> u64 {

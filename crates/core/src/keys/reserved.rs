@@ -14,6 +14,8 @@
 
 use std::fmt::Display;
 
+use crate::base::{id::SessionId, name::Name};
+
 /// The prefix of the keys of all networks and shard sets.
 pub const NETWORKS: &str = "networks/";
 /// The prefix of the queues of named locks.
@@ -24,6 +26,22 @@ pub const ELECTIONS: &str = "elections/";
 /// Returns `networks/NETWORK/REST`.
 pub fn network_key(network: &(impl Display + ?Sized), rest: impl Display) -> String {
     format!("{NETWORKS}{network}/{rest}")
+}
+
+/// Returns `NETWORK` if a key begins with `networks/NETWORK/`.
+#[must_use]
+pub fn network_of_key(key: &[u8]) -> Option<Name> {
+    let rest = key.strip_prefix(NETWORKS.as_bytes())?;
+    let name = &rest[..rest.iter().position(|byte| *byte == b'/')?];
+    Name::new(str::from_utf8(name).ok()?).ok()
+}
+
+/// Returns `SESSION` if a key ends in `SESSION/NUMBER`, as a place in the queue of a lock or election does.
+#[must_use]
+pub fn session_of_place(key: &[u8]) -> Option<SessionId> {
+    let mut segments = key.rsplit(|byte| *byte == b'/').map(|it| str::from_utf8(it).ok());
+    segments.next()??.parse::<u64>().ok()?;
+    SessionId::parse(segments.next()??)
 }
 
 /// Returns the prefix under which a key's usage is reported: its next segment after the first `skipped` bytes, or those

@@ -63,8 +63,8 @@ impl<T> Values<T> {
         Self { consistency: Consistency::Local, ..self.clone() }
     }
 
-    /// Returns a handle whose keys expire `ttl` after their last `put` or `update`. A write without a
-    /// TTL makes a key permanent.
+    /// Returns a handle whose keys expire `ttl` after their last `put` or `update`. Without one, `put`
+    /// makes a key permanent, and `update` keeps its deadline.
     #[must_use]
     pub fn with_ttl(&self, ttl: Duration) -> Self {
         Self { ttl: Some(ttl), ..self.clone() }
@@ -178,7 +178,7 @@ impl<T: Serialize + DeserializeOwned> Values<T> {
     ///
     /// `change` receives the current value, and returns the new one, or `None` to write nothing. If
     /// another write came first, it runs again after a random, growing pause. Only its last result
-    /// takes effect, once.
+    /// takes effect, once. The key keeps its session, and its deadline unless this handle has a [TTL](Values::with_ttl).
     ///
     /// # Errors
     /// Fails like `get` and `put`, or with [`Error::Contended`] after 300 conflicts. If the outcome of
@@ -195,7 +195,7 @@ impl<T: Serialize + DeserializeOwned> Values<T> {
             let Some(value) = change(current) else { return Ok(None) };
             let write = self.write(self.raw_transaction(), &key, &value)?;
             let write = match found {
-                Some(found) => write.when_modified_at(&key, found.modified),
+                Some(found) => write.when_modified_at(&key, found.modified).keep_lifetimes(),
                 None => write.when_absent(&key),
             };
             if write.commit().await?.value.succeeded {

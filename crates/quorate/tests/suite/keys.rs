@@ -82,6 +82,7 @@ async fn values_with_a_ttl_expire() {
     all.put("kept", &1).await.unwrap();
     brief.put("put", &2).await.unwrap();
     brief.update("updated", |_| Some(3)).await.unwrap();
+    all.update("put", |it| Some(it? + 1)).await.unwrap();
     let map = all.follow().await.unwrap();
     assert_eq!(map.entries().len(), 3);
     until("they expire", async || map.entries().keys().eq(["kept"])).await;

@@ -72,7 +72,8 @@ impl Weight {
     pub(crate) fn of(state: &State, command: &Command, bytes: usize) -> Self {
         let (bytes, mut probe) = (bytes as u64, Probe { state, left: PROBED_MAX });
         let work = match command {
-            Command::Transaction(it) | Command::Expiry(ExpiryCommand::Write(it, _)) => {
+            Command::Transaction(it)
+            | Command::Expiry(ExpiryCommand::Write(it, _) | ExpiryCommand::Update(it, _)) => {
                 probe.transaction(it)
             }
             Command::Etcd(EtcdCommand::Txn(txn)) => {

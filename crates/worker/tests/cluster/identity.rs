@@ -76,7 +76,9 @@ async fn ids_are_new_after_a_wipe() {
     rig.apply("", &["log", "sink"]).await;
     rig.reaches("position/", 10).await;
     rig.cluster.stop("w1").await;
-    rig.cluster.client.delete(entries("networks/net/")).await.unwrap();
+    for (key, _) in rig.cluster.client.keys(entries("networks/net/")).all().await.unwrap().value {
+        rig.cluster.client.delete(key).await.unwrap();
+    }
     rig.worker("w2");
     rig.reaches("position/", 10).await;
     assert_eq!(rig.distinct_ids(), 20);

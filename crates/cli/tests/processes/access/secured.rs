@@ -116,6 +116,7 @@ fn an_account_that_may_read_only_a_prefix_lists_more_than_one_page_of_it() {
     let token = secured.cluster.dir().join("token").display().to_string();
     secured.run(&["role", "set", "reader", "--allow", "read keys:mine/*"]).text(0);
     secured.run(&["account", "set", "reader", "--role", "reader"]).text(0);
+    secured.run(&["account", "set", "reader"]).fails(2, &["keeps its roles: reader", "--no-roles"]);
     secured.run(&["account", "token", "reader", "--file", &token]).text(0);
 
     for flags in [&["--keys-only"][..], &[]] {

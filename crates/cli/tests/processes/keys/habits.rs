@@ -40,7 +40,7 @@ fn etcdctls_spellings_are_understood_and_slips_are_warned_of() {
     assert_eq!(keys("kv list -o json"), ["ab"]);
 
     let quoted = cluster.run(&["kv", "txn", "if value ab = '1'", "then get ab", "else get ab"]);
-    assert!(quoted.stderr.contains("line 1: the quotes are part of '1'"), "{quoted:?}");
+    quoted.fails(2, &["line 1", "only straight double quotes", "'1'"]);
     assert_eq!(cluster.run(&["kv", "txn", r#"then put ab "'1'""#]).stderr, "");
     let empty = cluster.run_with(&["kv", "import"], b"");
     assert!(empty.code == Some(0) && empty.stderr.contains("has no keys"), "{empty:?}");

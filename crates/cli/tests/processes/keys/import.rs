@@ -25,21 +25,24 @@ fn an_import_says_what_it_leaves_out() {
 
 fn other_stores(cluster: &Cluster) {
     let import = |text: &str| cluster.run_with(&["kv", "import"], text.as_bytes());
-    import(r#"[{"key":"a","value":"blue"}]"#).fails(2, &["entry 1", "jq -c"]);
+    import(r#"[{"key":"a","value":"blue"}]"#).fails(2, &["line 1", "jq -c"]);
     import(r#"{"header":{},"kvs":[{"key":"YQ==","mod_revision":2}]}"#).fails(2, &["--keys-only"]);
     import(r#"{"header":{},"count":3}"#).fails(2, &["--count-only"]);
     import(&CONSUL.replace("eA==", "x!")).fails(2, &["entry 2", "base64", "nothing was written"]);
     import("\na\n1\n").fails(2, &["line 2", "etcdctl get -w json"]);
     assert_eq!(import(r#"{"header":{}} []"#).text(0), "imported 0 keys\n");
 
-    let etcd = import(ETCD);
+    import(ETCD).fails(2, &["--limit", "nothing was written"]);
+    let etcd = import(&ETCD.replace("true", "false"));
     assert_eq!(etcd.text(0), "imported 2 keys, and skipped 1 bound to a lease\n");
-    assert!(etcd.stderr.contains("--limit"), "{etcd:?}");
+    import(r#"[{"key":"c/b","value":"Ymx1ZQ=="},{"key":"c/c","value":"b25l"}]"#).text(0);
     assert!(import(CONSUL).stderr.contains("flags of 1 key"));
     import(r#"{"key":"q","value":"eA==","expires_at_ms":0}"#).text(0);
     let expected = [
         json!({ "key": "c/", "value": "" }),
         json!({ "key": "c/a", "value": "x" }),
+        json!({ "key": "c/b", "value": "blue" }),
+        json!({ "key": "c/c", "value": "one" }),
         json!({ "key": "e/a", "value_base64": "/wA=" }),
         json!({ "key": "e/b", "value": "" }),
         json!({ "key": "q", "value": "eA==" }),
@@ -65,4 +68,14 @@ fn reserved_keys(cluster: &Cluster) {
 
     cluster.run_with(&["kv", "import", "--overwrite-reserved"], file.as_bytes()).text(0);
     assert_eq!(cluster.run(&["kv", "export", "networks/"]).text(0), file);
+
+    for slip in ["networks/live/state/k", "--prefix=networks/live/state/"] {
+        cluster.run(&["kv", "delete", slip]).fails(1, &["network live is using", "network reset"]);
+    }
+    // So that the deletion takes several steps.
+    cluster.run(&["settings", "set", "transaction_reads_max", "4"]).text(0);
+    let all = cluster.run(&["kv", "delete", "--all"]);
+    assert!(all.text(0).contains("several") && all.stderr.contains("networks/live/"), "{all:?}");
+    cluster.run(&["settings", "reset", "transaction_reads_max"]).text(0);
+    assert_eq!(cluster.run(&["kv", "export"]).text(0), line("live"));
 }

@@ -72,9 +72,12 @@ fn wildcards(cluster: &Cluster) {
         &["kv", "txn", "then get prefix a/*"],
         &["quota", "set", "1G", "--prefix", "a/*"],
     ] {
-        let ran = cluster.run(args);
-        assert!(ran.code == Some(0) && ran.stderr.contains("did you mean 'a/'?"), "{ran:?}");
+        cluster.run(args).fails(2, &["not a wildcard", "did you mean 'a/'?"]);
     }
+    cluster.run(&["role", "set", "r", "--allow", "read keys:a/"]).fails(2, &["keys:a/*"]);
+
+    cluster.run(&["kv", "put", "a/*1", "star"]).text(0);
+    assert_eq!(cluster.json(&["kv", "delete", "--prefix", "a/*"])[0]["deleted"], 1);
 }
 
 fn put_and_get(cluster: &Cluster) {

@@ -79,7 +79,11 @@ fn a_broken_lock_stops_the_whole_group(cluster: &Cluster) {
     let mut running = lock(cluster, &["d", "--", "sh", "-c", script]);
     let lines = [running.line().unwrap(), running.line().unwrap()];
     assert!(lines.iter().any(|line| line == "outer"), "{lines:?}");
-    cluster.run(&["kv", "delete", "--prefix", "lock/d/"]).text(0);
+    let key = cluster.json(&["kv", "list", "lock/d/"])[0]["key"].as_str().unwrap().to_owned();
+    for slip in ["--all", "--prefix=lock/d/", &key] {
+        cluster.run(&["kv", "delete", slip]).fails(1, &[&key, "session evict"]);
+    }
+    cluster.run(&["kv", "txn", &format!("then delete {key}")]).text(0);
     assert_eq!(running.ended().code(), Some(6));
     assert_eq!(running.line(), None, "nobody holds its output any more");
 }

@@ -71,8 +71,8 @@ impl PoolHandle {
         )
     }
 
-    /// Creates the pool, or replaces all its settings but the starvation threshold. A program that runs at every start
-    /// should use [`PoolHandle::create_if_absent`], which keeps an operator's changes.
+    /// Creates the pool. If it exists with other settings, the call fails with `ALREADY_EXISTS`. A program that runs at every
+    /// start should use [`PoolHandle::create_if_absent`], which accepts an operator's changes.
     pub fn create(&self, settings: &PoolChange) -> Call<CreatePool> {
         Call::new(&self.client, CreatePool(calls::change_request(&self.name, settings)))
     }

@@ -1,5 +1,6 @@
 //! `kv`: reads and writes the key-value store.
 
+mod delete;
 mod export;
 mod import;
 mod scan;
@@ -14,21 +15,16 @@ use std::{
 
 use anyhow::{Context as _, Result};
 use bytes::Bytes;
-use quorate_client::{IntoRange as _, Reason, entries};
-use quorate_core::{Key, KeyRange, Record, Versioned};
+use quorate_client::entries;
+use quorate_core::{Key, Record, Versioned};
 use quorate_json::{bytes_field, time::rfc3339};
 use serde::{Serialize, Serializer, ser::SerializeMap};
 
-use super::{
-    Context,
-    bulk::{Bulk, partly_done},
-    follow, txn,
-};
+use super::{Context, follow, txn};
 use crate::{
-    args::{Follow, KvCommand, KvDelete, KvGet, KvList, KvPut, Selection},
+    args::{Follow, KvCommand, KvGet, KvList, KvPut},
     failure::Failure,
     output::{records::EntryRow, text},
-    progress,
 };
 
 /// Runs a `kv` subcommand.
@@ -38,7 +34,7 @@ pub(super) async fn run(context: &Context, command: KvCommand) -> Result<()> {
         KvCommand::Get(args) => get(context, args).await,
         KvCommand::Expiry(args) => expiry(context, args.key).await,
         KvCommand::List(args) => list(context, args).await,
-        KvCommand::Delete(args) => delete(context, args).await,
+        KvCommand::Delete(args) => delete::run(context, args).await,
         KvCommand::Txn(args) => txn::run(context, args).await,
         KvCommand::Export { prefix } => export::run(context, prefix).await,
         KvCommand::Import(args) => import::run(context, args).await,
@@ -163,69 +159,6 @@ fn key_row((key, revisions): (Key, Versioned<()>)) -> EntryRow {
         created: revisions.created.get(),
         modified: revisions.modified.get(),
         version: revisions.version,
-    }
-}
-
-#[derive(Serialize)]
-struct DeleteRow {
-    deleted: u64,
-    revision: u64,
-    /// Whether it took several transactions, of which `revision` is the last.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    in_steps: bool,
-}
-
-async fn delete(context: &Context, args: KvDelete) -> Result<()> {
-    let client = context.client()?;
-    let selection = args.selection()?;
-    let range = match selection {
-        Selection::Key(key) => key.into_range(),
-        Selection::Prefix("") => {
-            return Err(Failure::usage("an empty prefix matches every key")
-                .hint("is a variable empty? `--all` deletes every key")
-                .into());
-        }
-        Selection::Prefix(prefix) => entries(prefix.to_owned()),
-        Selection::All => entries(String::new()),
-    };
-    let row = match client.delete(range.clone()).await {
-        Ok(done) => {
-            let (deleted, revision) = (done.value.deleted, done.revision().get());
-            DeleteRow { deleted, revision, in_steps: false }
-        }
-        Err(error)
-            if !matches!(selection, Selection::Key(_))
-                && error.reason() == Some(Reason::LimitExceeded) =>
-        {
-            delete_in_steps(context, &range).await?
-        }
-        Err(error) => return Err(context.explain(&error)),
-    };
-    if let (Selection::Key(key), 0) = (selection, row.deleted) {
-        return Err(Failure::not_found(format!("there is no key {key:?}")).into());
-    }
-    let when = if row.in_steps { "in several transactions, the last at" } else { "at" };
-    let line =
-        format!("deleted {} {when} revision {}", text::count(row.deleted, "key"), row.revision);
-    context.output.one(&line, &row)
-}
-
-async fn delete_in_steps(context: &Context, range: &KeyRange) -> Result<DeleteRow> {
-    let explain = |error| context.explain(&error);
-    let client = context.client_of(context.client_config()).map_err(explain)?;
-    let total = client.count(range.clone()).await.map_err(explain)?.value;
-    let bulk = Bulk::new(client, None);
-    let result =
-        progress::while_running("keys deleted", &bulk.done, total, bulk.delete(range)).await;
-    match (result.map_err(explain), bulk.done.into_inner()) {
-        (Ok(revision), deleted) => {
-            Ok(DeleteRow { deleted, revision: revision.get(), in_steps: true })
-        }
-        (Err(error), 0) => Err(error),
-        (Err(error), deleted) => Err(partly_done(
-            error,
-            format!("{deleted} of {total} keys are deleted; run the command again"),
-        )),
     }
 }
 

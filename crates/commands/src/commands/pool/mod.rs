@@ -6,7 +6,7 @@ mod usage;
 use std::{collections::BTreeMap, process::ExitCode};
 
 use anyhow::Result;
-use quorate_client::{Client, Error};
+use quorate_client::{Client, Error, Reason};
 use quorate_core::{
     AllocationId, AllocationStatus, Epoch, Holder, Key, KeyRange, Kind, Name, PoolChange,
     PoolUnits, Record, RecordValue, RequestAllocation,
@@ -16,6 +16,7 @@ use serde::Serialize;
 use super::{Context, follow, views};
 use crate::{
     args::{AllocationCommand, AllocationRequest, Follow, PoolCommand},
+    explain::explain,
     output::pools::UnitsPoolRow,
 };
 
@@ -53,7 +54,14 @@ pub(super) async fn run_allocation(context: &Context, command: AllocationCommand
 async fn create(context: &Context, name: &Name, settings: &PoolChange) -> Result<()> {
     let client = context.client()?;
     let created = client.pool(name.as_str()).create(settings).await;
-    saved(context, name, created.map_err(|error| context.explain(&error))?.revision().get())
+    let created = created.map_err(|error| match error.reason() {
+        Some(Reason::AlreadyExists) => {
+            let hint = "`quorate pool list` shows them, and `quorate pool set` changes them";
+            explain(&error, &context.global.endpoints).hint(hint).into()
+        }
+        _ => context.explain(&error),
+    })?;
+    saved(context, name, created.revision().get())
 }
 
 async fn set(context: &Context, name: &Name, change: &PoolChange) -> Result<()> {

@@ -151,7 +151,8 @@ fn budgets(reports: &OrdMap<MemberId, u64>) -> impl Iterator<Item = DiskBudget> 
 /// The bytes of the values that a transaction carries. 0 for other commands.
 fn written_bytes(command: &Command) -> u64 {
     match command {
-        Command::Transaction(it) | Command::Expiry(ExpiryCommand::Write(it, _)) => {
+        Command::Transaction(it)
+        | Command::Expiry(ExpiryCommand::Write(it, _) | ExpiryCommand::Update(it, _)) => {
             (it.success.iter().chain(&it.failure))
                 .map(|it| if let Operation::Put { record, .. } = it { record.size() } else { 0 })
                 .sum()

@@ -245,7 +245,7 @@ fn is_subject_to_quotas(command: &Command) -> bool {
             | PoolCommand::AcquireFor(..),
         )
         | Command::Etcd(_)
-        | Command::Expiry(ExpiryCommand::Write(..))
+        | Command::Expiry(ExpiryCommand::Write(..) | ExpiryCommand::Update(..))
         | Command::SetAccess(_) => true,
         Command::Policy(PolicyCommand::Resize(..) | PolicyCommand::Configure(..)) => true,
         Command::DeleteNetwork { .. }

@@ -13,7 +13,7 @@ use crate::{
         pool::{Pool, PoolPolicy, Tenant},
         sums::{PoolUse, Sums},
     },
-    base::{key::Key, name::Name},
+    base::{key::Key, level::WITH_UNIQUE_POOLS, name::Name},
     store::{
         apply::draft::Draft,
         record::{PartitionPolicy, Record},
@@ -42,7 +42,8 @@ pub(crate) fn put(draft: &mut Draft<'_>, name: &Name, pool: &Pool) -> Result<Rep
     Ok(Reply::Done)
 }
 
-/// Creates or replaces a pool. An existing one keeps its starvation threshold, unless `change` has one.
+/// Creates a pool. An existing one must have these settings already; its starvation threshold counts only if `change` has
+/// one. Old logs replace it instead.
 pub(crate) fn create(
     draft: &mut Draft<'_>,
     name: &Name,
@@ -51,7 +52,17 @@ pub(crate) fn create(
     let starving_after_ms =
         draft.state().pool(name).map_or(NEW_POLICY, |it| it.policy).starving_after_ms;
     let pool = Pool { policy: PoolPolicy { starving_after_ms, ..NEW_POLICY }, ..Pool::default() };
-    store_changed(draft, name, (pool, Units::new()), change)
+    let created = store_changed(draft, name, (pool, Units::new()), change);
+
+    let state = draft.state();
+    let is_invalid = created.as_ref().is_err_and(|it| it.reason == Reason::InvalidField);
+    let differs = created.is_err()
+        || draft.changes().iter().any(|it| it.current.is_some() || it.previous.is_some());
+    if state.level() >= WITH_UNIQUE_POOLS && state.pool(name).is_some() && differs && !is_invalid {
+        let message = format!("pool {name} exists with other settings");
+        return Err(Rejection::new(Reason::AlreadyExists, message));
+    }
+    created
 }
 
 /// Creates a pool, or leaves an existing one as it is.

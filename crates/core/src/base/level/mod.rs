@@ -215,6 +215,12 @@ pub(crate) const WITH_SERVING_DRAINS: Level = Level(12);
 
 /// From this level, any change of a partition's processes ends the state that its former owner has kept.
 pub(crate) const WITH_UNOWNED_EPOCHS: Level = Level(13);
+/// From this level, the deletion of a range spares the keys of held locks and of existing networks.
+pub(crate) const WITH_SPARED_KEYS: Level = Level(13);
+/// From this level, a put can keep its entry's deadline.
+pub(crate) const WITH_KEPT_DEADLINES: Level = Level(13);
+/// From this level, creating a pool never changes an existing one.
+pub(crate) const WITH_UNIQUE_POOLS: Level = Level(13);
 
 impl Level {
     /// The level at which every log begins. Assumed for a member or client that does not report its

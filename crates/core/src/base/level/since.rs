@@ -88,6 +88,9 @@ impl Command {
             Self::Policy(command) => command.since(),
             Self::Expiry(ExpiryCommand::Write(it, _)) => it.since().max(WITH_EXPIRY),
             Self::Expiry(ExpiryCommand::Expire) => WITH_EXPIRY,
+            Self::Expiry(ExpiryCommand::Update(it, _)) => {
+                it.since().max(super::WITH_KEPT_DEADLINES)
+            }
             Self::Pool(command) => command.since(),
             Self::Link(_) => WITH_LINKS,
             Self::RecordAction(crate::cluster::action::MemberAction::Elected { .. }) => {

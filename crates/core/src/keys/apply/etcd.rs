@@ -7,7 +7,7 @@ use crate::{
     base::{
         id::Revision,
         key::{Key, KeyRange, Kind},
-        level::WITH_LARGE_DELETES,
+        level::{WITH_KEPT_DEADLINES, WITH_LARGE_DELETES},
     },
     keys::etcd::{
         Budget, Compare, EtcdCommand, EtcdReply, Fault, KeyValue, LEASE_MARK, Op, Operand, Txn,
@@ -140,17 +140,25 @@ impl Run<'_, '_> {
                 let previous =
                     previous.map(|it| self.budget.reply(state, (&key, it))).transpose()?;
                 self.draft.put(&key, stored(&Record::Entry(entry)));
+                // etcd's clients know a deadline only as a lease, so a put that keeps the lease keeps both.
+                if lease.is_none()
+                    && state.level() >= WITH_KEPT_DEADLINES
+                    && let Some(deadline) = state.deadlines.of(&key)
+                {
+                    self.draft.deadlines.insert(key, deadline);
+                }
                 Ok(EtcdReply::Put { revision: self.revision(), previous })
             }
             Op::Delete { keys, return_previous } => {
                 let mut previous = Vec::new();
-                for found in self.draft.range(entries(keys)?) {
+                let deleted = super::delete::run(self.draft, entries(keys)?, |key, record| {
                     self.budget.read(usize::from(!is_unlimited))?;
                     if *return_previous {
-                        previous.push(self.budget.reply(state, found)?);
+                        previous.push(self.budget.reply(state, (key, record))?);
                     }
-                }
-                let deleted = self.draft.delete_range(keys).len() as u64;
+                    Ok(())
+                })?;
+                let deleted = deleted.len() as u64;
                 Ok(EtcdReply::Delete { revision: self.revision(), deleted, previous })
             }
             Op::Txn(nested) => self.txn(nested),

@@ -11,10 +11,12 @@ use crate::{
     keys::expiry::{Deadline, EXPIRED_KEYS_MAX, ExpiryCommand},
     store::{
         apply::{Stamp, draft::Draft},
-        command::Operation,
+        command::{Operation, Transaction},
+        record::Record,
         rejection::Rejection,
         reply::Reply,
         size,
+        state::State,
     },
 };
 
@@ -26,7 +28,14 @@ pub(crate) fn run(
     at: Stamp,
     command: &ExpiryCommand,
 ) -> Result<Reply, Rejection> {
-    let ExpiryCommand::Write(transaction, ttls) = command else { return Ok(expire(draft, at)) };
+    let state = draft.state();
+    let (transaction, ttls, is_update) = match command {
+        ExpiryCommand::Expire => return Ok(expire(draft, at)),
+        ExpiryCommand::Write(transaction, ttls) => (transaction, ttls, false),
+        ExpiryCommand::Update(transaction, ttls) => {
+            (&with_sessions(state, transaction), ttls, true)
+        }
+    };
     ttls.validate(transaction)?;
     let reply = transaction::run(draft, transaction)?;
     let (operations, ttls) = match reply.succeeded {
@@ -36,12 +45,25 @@ pub(crate) fn run(
     // The last put of a key decides, unless the key was deleted after it.
     for (operation, ttl_ms) in operations.iter().zip(ttls.iter().chain(iter::repeat(&0))) {
         let Operation::Put { key, .. } = operation else { continue };
-        match *ttl_ms > 0 && draft.get(key).is_some() {
-            true => draft.deadlines.insert(key.clone(), Deadline::after(at.time_ms, *ttl_ms)),
-            false => draft.deadlines.remove(key),
+        let given = (*ttl_ms > 0).then(|| Deadline::after(at.time_ms, *ttl_ms));
+        let deadline = given.or_else(|| state.deadlines.of(key).filter(|_| is_update));
+        match deadline.filter(|_| draft.get(key).is_some()) {
+            Some(deadline) => draft.deadlines.insert(key.clone(), deadline),
+            None => draft.deadlines.remove(key),
         };
     }
     Ok(Reply::Transaction(reply))
+}
+
+/// Binds each put that names no session to the session of the entry that it replaces.
+fn with_sessions(state: &State, transaction: &Transaction) -> Transaction {
+    let mut bound = transaction.clone();
+    for operation in bound.success.iter_mut().chain(&mut bound.failure) {
+        if let Operation::Put { key, record: Record::Entry(entry), .. } = operation {
+            entry.session = entry.session.or_else(|| state.get(key)?.value.session());
+        }
+    }
+    bound
 }
 
 fn expire(draft: &mut Draft<'_>, at: Stamp) -> Reply {

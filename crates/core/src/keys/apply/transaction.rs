@@ -151,14 +151,10 @@ fn execute(
             Ok(OperationReply::Put { previous })
         }
         Operation::Delete { range, return_previous } => {
-            for (key, record) in draft.range(range) {
+            let previous = super::delete::run(draft, range, |key, record| {
                 meter.read(path)?;
-                if *return_previous {
-                    meter.reply(path, key, record)?;
-                }
-            }
-
-            let previous = draft.delete_range(range);
+                if *return_previous { meter.reply(path, key, record) } else { Ok(()) }
+            })?;
             let deleted = previous.len() as u64;
             let previous = if *return_previous { previous } else { Vec::new() };
             Ok(OperationReply::Delete { deleted, previous })

@@ -154,6 +154,23 @@ fn each_grant_has_its_own_units_and_a_removed_unit_is_not_granted_again() {
 }
 
 #[test]
+fn creating_a_pool_again_never_changes_it() {
+    let mut state = with_pool(units(&["a", "b"]));
+    let create = |state: &mut State, names| {
+        let command = Command::Pool(PoolCommand::Create(name("p"), change(units(names))));
+        crate::keys::expiry::run(state, 1, &command)
+    };
+    assert_eq!(create(&mut state, &["a", "b"]), Ok(()));
+
+    set(&mut state, units(&["b"])).unwrap();
+    let revision = state.revision();
+    for names in [&["a", "b"][..], &["a"]] {
+        assert_eq!(create(&mut state, names), Err(Reason::AlreadyExists));
+    }
+    assert_eq!(state.revision(), revision);
+}
+
+#[test]
 fn below_level_12_a_removed_unit_takes_capacity_while_it_is_granted() {
     let mut state = empty_state();
     accept(&mut state, &Command::RaiseLevel { to: Level::new(11) });

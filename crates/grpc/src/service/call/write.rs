@@ -9,7 +9,7 @@ use quorate_core::{
     internal::{
         disk_refusal,
         etcd::{EtcdCommand, Op},
-        expiry::{Ttls, transaction_of},
+        expiry::transaction_of,
     },
 };
 use quorate_platform::log;
@@ -88,6 +88,12 @@ impl Writer {
         Ok((view, header))
     }
 
+    /// Returns a view whose feature level is not behind the cluster's.
+    pub(crate) async fn view_at_level(&self, sender: &Sender) -> Result<Arc<View>, Status> {
+        let view = self.coordinator.view();
+        if view.state.level() == Level::NEWEST { Ok(view) } else { self.newest(sender).await }
+    }
+
     async fn newest(&self, sender: &Sender) -> Result<Arc<View>, Status> {
         let deadline = sender.caller.deadline;
         sender.caller.trace.enter(Stage::Quorum);
@@ -116,14 +122,14 @@ impl Writer {
         path: &str,
         sender: &Sender,
     ) -> impl Future<Output = Result<(Header, TransactionReply), Status>> {
-        self.expiring(transaction, Ttls::default(), path, sender)
+        self.transaction_as(transaction, Command::Transaction, path, sender)
     }
 
-    /// Like [`Writer::transaction`], with validated TTLs for its puts.
-    pub(crate) async fn expiring(
+    /// Like [`Writer::transaction`], in another command.
+    pub(crate) async fn transaction_as(
         &self,
         transaction: Transaction,
-        ttls: Ttls,
+        command: impl FnOnce(Transaction) -> Command,
         path: &str,
         sender: &Sender,
     ) -> Result<(Header, TransactionReply), Status> {
@@ -139,7 +145,7 @@ impl Writer {
             }
         }
 
-        let committed = self.propose(ttls.command(transaction), sender).await?;
+        let committed = self.propose(command(transaction), sender).await?;
         let header = header::of_write(self.coordinator.store(), &committed);
         match committed.outcome.result.map_err(to_status)? {
             Reply::Transaction(reply) => Ok((header, reply)),

@@ -30,7 +30,8 @@ impl ExpiryService for Store {
         let sender = Sender::new(request.context, &(&transaction, &ttls), caller)?;
         let keys = PutKeys::of(&transaction);
         self.reserve_reply(&transaction, &sender.caller).await?;
-        let (header, reply) = self.writer.expiring(transaction, ttls, PUT, &sender).await?;
+        let (header, reply) =
+            self.writer.transaction_as(transaction, |it| ttls.command(it), PUT, &sender).await?;
         Ok(Response::new(put_response(header, &keys, &reply)))
     }
 
@@ -49,7 +50,12 @@ impl ExpiryService for Store {
         let sender = Sender::new(request.context, &(&transaction, &ttls), caller)?;
         let keys = PutKeys::of(&transaction);
         self.reserve_reply(&transaction, &sender.caller).await?;
-        let (header, reply) = self.writer.expiring(transaction, ttls, "", &sender).await?;
+        let view = self.writer.view_at_level(&sender).await?;
+        let command = move |it| match request.keep_lifetimes {
+            true => ttls.update(it, &view.state),
+            false => ttls.command(it),
+        };
+        let (header, reply) = self.writer.transaction_as(transaction, command, "", &sender).await?;
         Ok(Response::new(transaction_response(header, &keys, &reply)))
     }
 

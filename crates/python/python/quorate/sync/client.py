@@ -117,7 +117,8 @@ class Client:
         return deleted > 0
 
     def delete_prefix(self, prefix: Text) -> int:
-        """Deletes all entries whose keys begin so, at once, and gives how many there were."""
+        """Deletes all entries whose keys begin so, at once, and gives how many there were. It spares the keys of
+        held locks and of existing networks."""
         deleted: int = self.native.delete(prefix, True)
         return deleted
 
@@ -164,7 +165,7 @@ class Client:
 
     def update(self, key: Text, change: Callable[[bytes | None], Text | None], *, ttl: float | None = None) -> int:
         """Changes an entry by compare-and-swap, and gives the revision. After a conflict it backs off and calls `change`
-        again. None deletes the entry. `ttl` is as in `put`.
+        again. None deletes the entry. The entry keeps its session, and its deadline unless `ttl` gives a new one.
 
         >>> for _ in range(3):
         ...     revision = client.update("visits", lambda value: str(int(value or 0) + 1))
@@ -177,7 +178,7 @@ class Client:
             value = change(found.value if found else None)
             condition = Condition.modified(key, found.modified) if found else Condition.absent(key)
             step = Step.delete(key) if value is None else Step.put(key, value, ttl=ttl)
-            done = self.transaction([condition], [step])
+            done: TransactionResult = self.native.update(([condition], [step], []))
             if done.succeeded:
                 return done.revision
             # Not the global generator, which programs may seed alike.
@@ -262,12 +263,13 @@ class Client:
         idle_timeout: float | None = None,
         if_absent: bool = False,
     ) -> None:
-        """Creates or replaces a pool. A resource has an amount, or a list of units: `{"memory": "64GiB", "gpu": [0, 1]}`.
+        """Creates a pool. A resource has an amount, or a list of units: `{"memory": "64GiB", "gpu": [0, 1]}`.
 
         The times are in seconds, and default to 30, 30 and never. With 0, the last two mean never, but leases
         are always protected from starvation.
 
-        With `if_absent`, an existing pool stays as it is, so a program that runs at every start keeps an operator's changes.
+        An existing pool stays as it is. If its settings differ, `Rejected` is raised with the reason `ALREADY_EXISTS`. A program
+        that runs at every start passes `if_absent`, which accepts an operator's changes.
         """
         times = {"grace": grace, "starving_after": starving_after, "idle_timeout": idle_timeout}
         settings = change(capacity, tenants or {}, (), **times)

@@ -4,9 +4,10 @@
 //! | --- | --- | --- | --- |
 //! | `kv export`, `kv list --output json` | one object per key | nothing else | `key_base64`, `value_base64` |
 //! | `etcdctl get -w json` | an object with `header` and `kvs` | `mod_revision` | `key`, `value` |
-//! | `consul kv export` | an array | `flags` | `value` |
+//! | `consul kv export` | an array | the array, or `flags` | `value` |
 //!
-//! Invariant: whether text is base64 follows from the format, and is never guessed from the text.
+//! Invariant: whether text is base64 follows from the format, and is never guessed from the text. An array that may
+//! be of another format is refused.
 
 use std::{
     fmt,
@@ -21,6 +22,9 @@ use serde_json::{Deserializer, Map, Value};
 const FORMATS: &str =
     "expected the JSON of `quorate kv export`, `etcdctl get -w json` or `consul kv export`";
 
+const PLAIN_ARRAY: &str = "the values of an array must be in base64, as from `consul kv export`, and these look \
+     like plain text; if they are, convert the file with `jq -c '.[]'`, and otherwise with `jq 'map(.flags = 0)'`";
+
 type Fields = Map<String, Value>;
 
 /// The keys of a file, and what cannot be imported of it.
@@ -33,8 +37,6 @@ pub(super) struct Contents {
     pub(super) leased: u64,
     /// The number of keys that lose their Consul flags.
     pub(super) flagged: u64,
-    /// Whether etcd had more keys than it returned.
-    pub(super) is_partial: bool,
 }
 
 #[derive(Debug)]
@@ -82,6 +84,7 @@ pub(super) fn parse(text: &[u8], now: SystemTime) -> Result<Contents, String> {
 impl Parser {
     fn document(&mut self, document: Value) -> Result<(), String> {
         let fields = match document {
+            Value::Array(entries) if may_be_plain(&entries) => return Err(PLAIN_ARRAY.into()),
             Value::Array(entries) => return self.each(entries, Self::array_entry),
             Value::Object(fields) => fields,
             _ => return Err(FORMATS.into()),
@@ -110,13 +113,9 @@ impl Parser {
     }
 
     fn array_entry(&mut self, fields: Fields) -> Result<(), String> {
-        if fields.contains_key("flags") {
-            self.consul_entry(fields)
-        } else if fields.contains_key("mod_revision") {
-            self.etcd_entry(fields)
-        } else {
-            Err("an array must come from `consul kv export`, with key, flags and a value in base64; \
-                 if its values are plain text, convert it with `jq -c '.[]'`".into())
+        match fields.contains_key("mod_revision") {
+            true => self.etcd_entry(fields),
+            false => self.consul_entry(fields),
         }
     }
 
@@ -153,7 +152,11 @@ impl Parser {
                     .into(),
             );
         }
-        self.contents.is_partial |= fields.get("more") == Some(&Value::Bool(true));
+        if fields.get("more") == Some(&Value::Bool(true)) {
+            return Err("etcd has more keys than this file: run `etcdctl get` without --limit; \
+                        to import only these, convert the file with `jq -c '.kvs[]'`"
+                .into());
+        }
         self.each(entries, Self::etcd_entry)
     }
 
@@ -204,6 +207,20 @@ impl fmt::Display for Position {
             None => write!(f, "line {}", self.line),
         }
     }
+}
+
+/// Returns whether nothing shows that an array's values are base64. Consul's own export has `flags`, but one that a script wrote
+/// may not, and a word such as `blue` is valid base64 too. Padding shows it, and so does a value that decodes to text.
+fn may_be_plain(entries: &[Value]) -> bool {
+    let is_export = |it: &Value| it.get("flags").or(it.get("mod_revision")).is_some();
+    let values = entries.iter().filter_map(|it| it.get("value")?.as_str());
+    let values: Vec<_> = values.filter(|it| !it.is_empty()).collect();
+    let is_encoded = |text: &&str| {
+        BASE64_STANDARD
+            .decode(text)
+            .is_ok_and(|it| text.ends_with('=') || str::from_utf8(&it).is_ok())
+    };
+    !(values.is_empty() || entries.iter().any(is_export) || values.iter().any(is_encoded))
 }
 
 /// Returns whether a number is present and not 0. etcd's JSON gateway quotes its numbers.

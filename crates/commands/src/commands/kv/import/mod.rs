@@ -43,12 +43,9 @@ struct ImportRow {
 }
 
 pub(super) async fn run(context: &Context, args: KvImport) -> Result<()> {
-    let Contents { mut puts, expired, leased, flagged, is_partial } = read(&args.file).await?;
+    let Contents { mut puts, expired, leased, flagged } = read(&args.file).await?;
     if puts.is_empty() && expired == 0 && leased == 0 {
         note("warning: the input has no keys; check that the export has succeeded, and its prefix");
-    }
-    if is_partial {
-        note("warning: etcd has more keys than this file: run `etcdctl get` without --limit");
     }
     if flagged > 0 {
         note(&format!("warning: the Consul flags of {} are not imported", count(flagged, "key")));

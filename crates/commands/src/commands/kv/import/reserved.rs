@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use quorate_client::{Client, Error, Reason, entries};
 use quorate_core::{
-    Key, KeyRange, Name,
-    internal::{ELECTIONS, LOCKS, NETWORKS},
+    Key, KeyRange,
+    internal::{ELECTIONS, LOCKS, NETWORKS, network_of_key},
 };
 
 use super::formats::Put;
@@ -65,10 +65,6 @@ async fn is_in_use(client: &Client, prefix: &Bytes) -> Result<bool, Error> {
     if client.count(entries(prefix.clone())).await?.value > 0 {
         return Ok(true);
     }
-    let Some(network) = network_of(prefix) else { return Ok(false) };
+    let Some(network) = network_of_key(prefix) else { return Ok(false) };
     Ok(client.count(KeyRange::Single(Key::network(&network))).await?.value > 0)
-}
-
-fn network_of(prefix: &[u8]) -> Option<Name> {
-    Name::new(str::from_utf8(prefix).ok()?.strip_prefix(NETWORKS)?.strip_suffix('/')?).ok()
 }
