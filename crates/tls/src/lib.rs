@@ -8,7 +8,8 @@
 //! ```
 //!
 //! Owns certificate and key parsing, trust decisions, name resolution, TLS connections, a minimal certificate
-//! authority (CA; the feature `authority`), and tokens. All cryptography comes from rustls and ring.
+//! authority (CA; the feature `authority`), tokens, and the recognition of foreign web pages.
+//! All cryptography comes from rustls and ring.
 //!
 //! Invariants: credentials are replaced atomically, and only by valid ones. Every handshake has a
 //! timeout. A monitored connection is closed when its peer's certificate expires, unless that is
@@ -32,6 +33,7 @@ mod members;
 mod monitored;
 mod names;
 mod naming;
+mod origin;
 mod pacing;
 mod refusal;
 mod reload;
@@ -52,6 +54,7 @@ pub mod internal {
         members::Members,
         names::Name,
         naming::{Holder, Naming},
+        origin::{Foreign, Site, name_of},
         refusal::utc,
     };
 }

@@ -1,12 +1,10 @@
 //! Access rules for the web UI and the API. They do not apply to metrics and probes.
-//!
-//! A browser sends requests on behalf of any page it shows, even to addresses that only its own
-//! machine can reach. So cross-origin requests are rejected, and so are requests for an unknown
-//! host name (DNS rebinding).
 
-use axum::http::{HeaderMap, Uri, uri::Authority};
+use axum::http::{HeaderMap, Uri};
 use quorate_grpc::identity::PeerIdentity;
 use quorate_proto::{ErrorDetails, Reason};
+pub(crate) use quorate_tls::internal::name_of;
+use quorate_tls::internal::{Foreign, Site};
 use tonic::Status;
 
 /// The configured HTTP access rules.
@@ -39,78 +37,18 @@ impl Rules {
                  set listen.http_data = true if only trusted machines reach it",
             ));
         }
-        // HTTP/2 has the host in the URI, and no Host header.
-        let host = uri.authority().map(Authority::as_str).or_else(|| text(headers, "host"));
-        let host = host.unwrap_or_default();
-        // With TLS, the browser has compared the name with the certificate.
-        if !peer_identity.is_secured && !self.is_own(host) {
-            return Err(refused(&format!(
+        let site = Site { names: &self.names, is_secured: peer_identity.is_secured };
+        site.check(uri, headers).map_err(|foreign| match foreign {
+            Foreign::Host(host) => refused(&format!(
                 "this coordinator is not known as {host:?}: use its address, or add the name to listen.http_names"
-            )));
-        }
-        // Other sites request images and scripts without an Origin header.
-        let is_foreign = text(headers, "sec-fetch-site") == Some("cross-site");
-        if is_foreign && text(headers, "sec-fetch-mode") != Some("navigate") {
-            return Err(refused("cross-site requests are refused"));
-        }
-        match headers.get("origin").map(|origin| origin.to_str().unwrap_or_default()) {
-            Some(origin) if !self.is_same_origin(origin, host, peer_identity, headers) => {
-                Err(refused(&format!(
-                    "cross-origin request from {origin:?} to {host:?} refused. Behind a proxy, pass on the Host header and \
-                     set X-Forwarded-Proto (docs/guides/http.md)"
-                )))
-            }
-            _ => Ok(()),
-        }
+            )),
+            Foreign::Site => refused("cross-site requests are refused"),
+            Foreign::Origin { origin, host } => refused(&format!(
+                "cross-origin request from {origin:?} to {host:?} refused. Behind a proxy, pass on the Host header and \
+                 set X-Forwarded-Proto (docs/guides/http.md)"
+            )),
+        })
     }
-
-    /// Returns whether the browser sent the request to `origin` itself, which may be a proxy.
-    ///
-    /// A foreign page cannot forge the headers used here: `Sec-Fetch-Site` is the browser's own, and the others need a
-    /// CORS preflight, which is never granted.
-    fn is_same_origin(
-        &self,
-        origin: &str,
-        host: &str,
-        peer_identity: &PeerIdentity,
-        headers: &HeaderMap,
-    ) -> bool {
-        let Some((scheme, authority)) = origin.split_once("://") else { return false };
-        // This also holds behind a proxy that drops the port or rewrites the host.
-        if text(headers, "sec-fetch-site") == Some("same-origin")
-            && (self.is_own(authority) || name_of(authority) == name_of(host))
-        {
-            return true;
-        }
-        // Each proxy of a chain appends its value.
-        let forwarded = |name: &str| Some(text(headers, name)?.split(',').next()?.trim());
-        let own_scheme = if peer_identity.is_secured { "https" } else { "http" };
-        let default_port = if scheme == "https" { ":443" } else { ":80" };
-        let is_it = |host: &str| {
-            host.strip_suffix(default_port).unwrap_or(host).eq_ignore_ascii_case(authority)
-        };
-        let forwarded_host = forwarded("x-forwarded-host").filter(|it| self.is_own(it));
-        scheme == forwarded("x-forwarded-proto").unwrap_or(own_scheme)
-            && (is_it(host) || forwarded_host.is_some_and(is_it))
-    }
-
-    fn is_own(&self, host: &str) -> bool {
-        let Some(name) = name_of(host) else { return false };
-        let is_address = name.trim_matches(['[', ']']).parse::<std::net::IpAddr>().is_ok();
-        is_address
-            || name == "localhost"
-            || self.names.iter().any(|it| it.eq_ignore_ascii_case(&name))
-    }
-}
-
-/// Returns the lowercase host name without the port.
-pub(crate) fn name_of(host: &str) -> Option<String> {
-    let authority: Authority = host.parse().ok()?;
-    Some(authority.host().to_ascii_lowercase())
-}
-
-fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
-    headers.get(name)?.to_str().ok()
 }
 
 fn refused(message: &str) -> Status {

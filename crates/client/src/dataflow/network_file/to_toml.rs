@@ -113,8 +113,12 @@ fn write_policy(
     options: &NetworkOptions,
 ) -> fmt::Result {
     let NetworkOptions { scale_target_ppm, wait_for_grant, .. } = options;
-    let blocks = options.dead_letter_overflow == DeadLetterOverflow::Block;
-    let has_options = blocks || scale_target_ppm.is_some() || *wait_for_grant;
+    let overflow = match options.dead_letter_overflow {
+        DeadLetterOverflow::Block => Some("block"),
+        DeadLetterOverflow::Drop => Some("drop"),
+        _ => None,
+    };
+    let has_options = overflow.is_some() || scale_target_ppm.is_some() || *wait_for_grant;
     if *policy == PartitionPolicy::default() && !has_options {
         return Ok(());
     }
@@ -133,8 +137,8 @@ fn write_policy(
             writeln!(out, "{key} = \"{name}\"")?;
         }
     }
-    if blocks {
-        writeln!(out, "dead_letter_overflow = \"block\"")?;
+    if let Some(overflow) = overflow {
+        writeln!(out, "dead_letter_overflow = \"{overflow}\"")?;
     }
     if *wait_for_grant {
         writeln!(out, "wait_for_grant = true")?;

@@ -215,6 +215,8 @@ pub(crate) const WITH_SERVING_DRAINS: Level = Level(12);
 
 /// From this level, any change of a partition's processes ends the state that its former owner has kept.
 pub(crate) const WITH_UNOWNED_EPOCHS: Level = Level(13);
+/// From this level, a network's options store the choice to drop what a full dead-letter queue cannot hold.
+pub(crate) const WITH_CHOSEN_DROPS: Level = Level(13);
 /// From this level, the deletion of a range spares the keys of held locks and of existing networks.
 pub(crate) const WITH_SPARED_KEYS: Level = Level(13);
 /// From this level, a put can keep its entry's deadline.

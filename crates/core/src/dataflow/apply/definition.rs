@@ -12,11 +12,11 @@ use crate::{
     base::{
         extensible::is_set,
         key::{Key, KeyRange, Kind},
-        level::{WITH_DEFINITIONS, WITH_DEPLOYMENTS},
+        level::{WITH_CHOSEN_DROPS, WITH_DEFINITIONS, WITH_DEPLOYMENTS},
         name::Name,
     },
     dataflow::{
-        definition::{NetworkOptions, validate::validate_options},
+        definition::{DeadLetterOverflow, NetworkOptions, validate::validate_options},
         deployment::{deploy_prefix, lock_key, pause_key, pool_of},
     },
     keys::reserved::NETWORKS,
@@ -91,6 +91,11 @@ pub(crate) fn configure(
     let mut options =
         known.and_then(|entry| NetworkOptions::decode(&entry.value).ok()).unwrap_or_default();
     options.ownership = change.applied_to(&options.ownership);
+    if state.level() < WITH_CHOSEN_DROPS && options.dead_letter_overflow == DeadLetterOverflow::Drop
+    {
+        // A direct write of the entry can name it. It was the default then, and so was left out.
+        options.dead_letter_overflow = DeadLetterOverflow::Unset;
+    }
 
     let has_changed = put_options(draft, name, &network.spec, &options)?;
     Ok(Reply::Changed { changed: has_changed.into() })

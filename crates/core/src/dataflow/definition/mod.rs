@@ -24,7 +24,7 @@ pub use self::{
 use crate::{
     base::{
         extensible::{Since, extensible},
-        level::{Level, WITH_DEFINITIONS, WITH_POLICIES},
+        level::{Level, WITH_CHOSEN_DROPS, WITH_DEFINITIONS, WITH_POLICIES},
         name::Name,
     },
     store::record::NetworkSpec,
@@ -104,10 +104,14 @@ pub enum EdgeShare {
 #[non_exhaustive]
 pub enum DeadLetterOverflow {
     /// Failed messages are dropped, and processing continues.
-    #[default]
     Drop,
     /// Processing waits until the queue has capacity.
     Block,
+    /// The network does not say, which means `Block`. Workers of 0.6.0 take it for `Drop`.
+    // A default is never stored. Last, because serde renumbers the variants after a skipped one.
+    #[default]
+    #[serde(skip)]
+    Unset,
 }
 
 impl Since for EdgeShare {
@@ -121,7 +125,8 @@ impl Since for EdgeShare {
 impl Since for DeadLetterOverflow {
     fn since(&self) -> Level {
         match self {
-            Self::Drop | Self::Block => WITH_DEFINITIONS,
+            Self::Block | Self::Unset => WITH_DEFINITIONS,
+            Self::Drop => WITH_CHOSEN_DROPS,
         }
     }
 }

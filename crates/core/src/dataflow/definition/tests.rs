@@ -49,6 +49,16 @@ fn spec_and_options_change_at_one_revision() {
 }
 
 #[test]
+fn the_choice_to_drop_failed_messages_is_stored_from_level_13() {
+    let drops = r#"{"dead_letter_overflow":"drop"}"#;
+    assert_eq!(define(&mut at_level(12), 2, drops).unwrap_err().reason, Reason::LevelTooLow);
+    let mut state = at_level(13);
+    define(&mut state, 2, drops).unwrap();
+    assert_eq!(state.get(&key()).unwrap().value, Record::Entry(drops.into()));
+    assert!(parse_options(r#"{"dead_letter_overflow":"unset"}"#).is_err());
+}
+
+#[test]
 fn a_rejected_definition_changes_nothing() {
     let mut state = at_level(8);
     define(&mut state, 2, OPTIONS).unwrap();
