@@ -29,7 +29,8 @@ use crate::{
 /// What the cluster tells a worker about its share.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Share {
-    /// The cluster does not plan shares, or the worker is drained before it has had one. So partitions may come much later or never.
+    /// The cluster does not plan shares, is in maintenance mode, or the worker is drained before it has had one. So partitions may
+    /// come much later or never.
     Unplanned,
     /// Partitions are still to move to it.
     Owed,
@@ -84,7 +85,7 @@ pub fn share_of(state: &State, name: &Name, worker: &Worker, now_ms: u64) -> Sha
         Share::Unplanned
     } else if !is_owed(state, name) {
         Share::Settled
-    } else if worker.state == WorkerState::Active {
+    } else if worker.state == WorkerState::Active && settings.maintenance == 0 {
         Share::Owed
     } else {
         Share::Unplanned
