@@ -146,7 +146,7 @@ class Cluster:
         """Saves the wait for the expiry of a killed worker."""
         for worker in self.call("worker/list", {})["workers"]:
             if worker["name"] == name and worker["session"]:
-                self.call("session/close", {"session": worker["session"]})
+                self.call("session/close", {"session": worker["session"], "holder_stopped": True})
 
     def restart(self, member: dict) -> None:
         """Starts a coordinator that was killed."""

@@ -49,6 +49,7 @@ pub use crate::{
     },
     sessions::{
         apply::eviction::{Eviction, is_evicted},
+        protection::{close_or_evict, protected},
         requests::accounts::AccountUsage,
     },
     store::{rewind::rewound, size::process as process_bytes},
@@ -88,8 +89,8 @@ pub mod status {
 pub mod lease {
     pub use crate::allocations::grant::{
         ALLOWANCE_MS, Acquire, DEFAULT_TENANT, JOB_FIELD_BYTES_MAX, PoolCommand, USES_MAX, Units,
-        Use, covers, is_lease, removed_units, status_of, tenant_of, union, unit_variables,
-        units_of, waits_for_grant,
+        Use, awaits_holder, command_variables, covers, is_lease, removed_units, status_of,
+        tenant_of, union, units_of, waits_for_grant,
     };
 }
 

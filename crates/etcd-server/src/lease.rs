@@ -9,7 +9,7 @@ use futures::{
     stream::{self, BoxStream},
 };
 use quorate_core::{
-    Area, Command, KeyRange, Kind, Need, Origin, Right, SessionId, State,
+    Area, KeyRange, Kind, Need, Origin, Right, SessionId, State,
     internal::etcd::{EtcdCommand, EtcdReply, lease_id, leases, session_of_lease},
 };
 use quorate_etcd_api::{
@@ -149,11 +149,13 @@ impl Lease for Etcd {
         let (request, caller) = self.writer.open(request);
         let (view, session) = self.find(request.id, &caller).await?;
         let id = session.ok_or(Error::LeaseNotFound)?;
+        // An etcd client is never the holder of a protected session.
+        let command = quorate_core::internal::close_or_evict(&view.state, id);
         if administers(&caller, &view.state, id) {
             // Propose as this coordinator: apply lets no account close another account's session.
             let by = caller.identity.account().map_or("an administrator", |it| it.as_str());
             let origin = Origin::new("", &format!("revoked by {by}"));
-            let request = quorate_core::Request { origin, ..Command::CloseSession { id }.into() };
+            let request = quorate_core::Request { origin, ..command.into() };
             let committed = self.context.coordinator.propose(request, caller.deadline).await;
             let committed = committed.map_err(|it| status::write(&it))?;
             committed.outcome.result.map_err(ErrorDetails::from)?;
@@ -161,7 +163,7 @@ impl Lease for Etcd {
             return Ok(Response::new(pb::LeaseRevokeResponse { header: Some(header) }));
         }
         drop(view);
-        let (header, _) = self.commit(Command::CloseSession { id }, &caller).await?;
+        let (header, _) = self.commit(command, &caller).await?;
         Ok(Response::new(pb::LeaseRevokeResponse { header: Some(header) }))
     }
 

@@ -18,6 +18,7 @@ macro_rules! on_linux {
 }
 
 pub mod backoff;
+pub mod family;
 pub mod heap;
 pub mod lifeline;
 #[cfg(target_os = "linux")]

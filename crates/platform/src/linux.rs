@@ -50,6 +50,12 @@ pub(crate) fn lock_identity(file: &File) -> Option<String> {
     (!boot.is_empty()).then(|| format!("{boot}/{}/{}", file.dev(), file.ino()))
 }
 
+/// Sets the soft `RLIMIT_LOCKS` of this process.
+pub(crate) fn set_lock_limit(limit: u64) -> io::Result<()> {
+    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+    Ok(setrlimit(Resource::Locks, Rlimit { current: Some(limit), ..getrlimit(Resource::Locks) })?)
+}
+
 /// Creates a non-blocking `timerfd` on the boot clock.
 pub(crate) fn timer() -> io::Result<OwnedFd> {
     Ok(timerfd_create(TimerfdClockId::Boottime, TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK)?)

@@ -56,7 +56,7 @@ pub fn has_writer(file: &File) -> bool {
         .any(|link| link.metadata().is_ok_and(|it| it.mode() & 0o200 != 0))
 }
 
-fn file_of(pid: Pid, name: &str) -> Option<PathBuf> {
+pub(crate) fn file_of(pid: Pid, name: &str) -> Option<PathBuf> {
     Some(root()?.join(format!("{}/{name}", pid.as_raw_nonzero())))
 }
 

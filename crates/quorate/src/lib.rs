@@ -124,6 +124,7 @@ pub mod internal {
     pub use crate::{
         handle::{from_raw, on_current_runtime, with_probe},
         host::Probe,
+        mirror::LiveMirror,
         shards::external::{OwnerMap, PartitionOwner, counts, enroll, shard_number},
         shards::router::route_holding,
         shards::shard::{guard_of, lease_ends, loaded_in},

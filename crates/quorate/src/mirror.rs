@@ -14,7 +14,7 @@ pub(crate) type Changed = Vec<(Key, Option<Record>)>;
 
 /// An in-memory cache of the records that match a filter.
 #[derive(Debug)]
-pub(crate) struct LiveMirror {
+pub struct LiveMirror {
     client: Client,
     filter: Filter,
     watch: Watch,
@@ -25,7 +25,10 @@ pub(crate) struct LiveMirror {
 
 impl LiveMirror {
     /// Loads the records.
-    pub(crate) async fn open(client: &Client, filter: Filter) -> Result<Self, Error> {
+    ///
+    /// # Errors
+    /// Fails if the cluster is unavailable or denies access.
+    pub async fn open(client: &Client, filter: Filter) -> Result<Self, Error> {
         let mut watch = watch_from_snapshot(client, filter.clone());
         let mut mirror = Mirror::default();
         let revision = load_snapshot(&mut watch, &mut mirror).await?;
@@ -33,7 +36,8 @@ impl LiveMirror {
     }
 
     /// Returns the revision of the last snapshot or change.
-    pub(crate) fn revision(&self) -> Revision {
+    #[must_use]
+    pub fn revision(&self) -> Revision {
         self.revision
     }
 
@@ -45,13 +49,16 @@ impl LiveMirror {
         self.mirror.records().keys()
     }
 
-    pub(crate) fn values(&self) -> impl Iterator<Item = &Record> {
+    /// Returns the records in key order.
+    pub fn values(&self) -> impl Iterator<Item = &Record> {
         self.mirror.records().values().map(|record| &record.value)
     }
 
     /// Waits for the next watch event and returns its changes, which may be empty. Cancel-safe.
-    /// After an error, the next call retries.
-    pub(crate) async fn next(&mut self) -> Result<Changed, Error> {
+    ///
+    /// # Errors
+    /// Fails if the watch does. The next call retries.
+    pub async fn next(&mut self) -> Result<Changed, Error> {
         if let Some(at) = self.retry_at {
             sleep_until(at).await;
             self.retry_at = None;

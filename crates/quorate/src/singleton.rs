@@ -279,7 +279,7 @@ impl Candidate {
             drop(stop.run_until_cancelled(previous.close()).await);
         }
         if let Some(lock) = &self.lock {
-            lock.record(&self.clients.control, session.id());
+            stop.run_until_cancelled(lock.declare(&self.clients.control, session.id())).await;
             stop.run_until_cancelled(lock.end_dead_sessions(&self.clients.control)).await;
         }
         let notice = Arc::new(StopNotice { stop: stop.clone(), is_heeded: false.into() });

@@ -44,6 +44,7 @@ use quorate_platform::backoff;
 pub mod internal {
     pub use crate::{
         components::hosted,
+        directory::replaced_by,
         failed::{DeadLetter, Overflow},
         files::read_lines,
         guard::{

@@ -105,7 +105,8 @@ impl Operation for EndSession {
     );
 
     fn request(&self, carried: Carried) -> v1::CloseSessionRequest {
-        v1::CloseSessionRequest { session: Some(self.id.into()), context: carried.context }
+        let session = Some(self.id.into());
+        v1::CloseSessionRequest { session, holder_stopped: true, context: carried.context }
     }
 
     fn read(&self, _answer: v1::CloseSessionResponse) -> Result<(), ConvertError> {

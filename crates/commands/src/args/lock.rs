@@ -21,6 +21,9 @@ pub(crate) struct Lock {
     /// [default: no limit]
     #[arg(long, value_name = "SECONDS", value_parser = values::wait)]
     pub(crate) wait: Option<Duration>,
+    /// If the command ends normally, leave the processes that it has detached running, without the lock
+    #[arg(long)]
+    pub(crate) keep_daemons: bool,
     /// Command to run, with its arguments
     #[arg(value_name = "COMMAND", last = true, required = true)]
     pub(crate) command: Vec<OsString>,
@@ -28,8 +31,8 @@ pub(crate) struct Lock {
 
 const EXAMPLES: &str = "\
 Waits for the lock, runs the command in its own process group, and releases the lock when the
-command ends. Processes of the group that are still running then are killed first. A daemon that
-it has detached keeps running, if the command has ended normally.
+command ends. Descendants that are still running then are stopped first: they get SIGTERM, and
+SIGKILL a quarter of the TTL later.
 
 Exit code: that of the command (128 + N if signal N ended it); 1 if the lock was not free within
 --wait; 6 if the lock was lost while the command ran, because the cluster was unreachable for

@@ -118,6 +118,9 @@ pub(crate) struct PoolRun {
     /// it fits now. Within a guarantee, even such a request starts a preemption [default: no limit]
     #[arg(long, value_name = "DURATION", value_parser = values::wait)]
     pub(crate) wait: Option<Duration>,
+    /// If the command ends normally, leave the processes that it has detached running, without the allocation
+    #[arg(long)]
+    pub(crate) keep_daemons: bool,
     /// Command to run, with its arguments
     #[arg(value_name = "COMMAND", last = true, required = true)]
     pub(crate) command: Vec<OsString>,
@@ -364,8 +367,9 @@ allocation when the command ends. A request that can never be granted fails imme
 
 If the allocation is revoked, the command and all its descendants get SIGTERM, and SIGKILL at the
 end of the pool's grace period. Nobody else is granted its resources until they have all exited.
-Signals, an unreachable cluster and the death of this process act as under the command `lock`. In a
-pool with an idle timeout, a job is idle while none of its processes consumes CPU time.
+Signals, an unreachable cluster, the death of this process and processes that the command leaves
+running are handled as under the command `lock`. In a pool with an idle timeout, a job is idle while
+none of its processes consumes CPU time.
 
 Exit code: that of the command (128 + N if signal N ended it); 1 if nothing was granted; 2 if the
 command cannot be started; 3 if the pool or tenant is unknown; 6 if the allocation was revoked or
@@ -374,6 +378,7 @@ cancelled.
 
 Environment variables of the command:
   QUORATE_UNITS_GPU      the granted units of the resource gpu, such as 0,1, if the pool names them
+  CUDA_VISIBLE_DEVICES   the same, so that CUDA programs see only these GPUs
   QUORATE_GRANT_TOKEN    fencing token: an integer above that of every earlier holder of its resources
   QUORATE_GRANT_EPOCH    the same as a pair, such as 0.12, which does not compare as a number
   QUORATE_GRANT_ID       id of the allocation

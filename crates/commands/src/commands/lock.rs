@@ -48,6 +48,7 @@ pub(super) async fn run(context: &Context, args: Args) -> Result<ExitCode> {
             ("QUORATE_LOCK_SESSION", session.id().to_string()),
         ],
         session,
+        keeps_daemons: args.keep_daemons,
         grant: None,
         policy: watch::Sender::default().subscribe(),
         supervisor: watch::Sender::default(),

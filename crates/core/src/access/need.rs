@@ -147,10 +147,10 @@ impl Command {
                 (of.collect(), vec![*session])
             }
             Self::ReleasePartition { id, epoch: _ } => one(Write, Key::partition(id)),
-            Self::OpenSession { ttl_ms: _, label: _ } | Self::OpenSessionOnce { .. } => {
-                (vec![], vec![])
-            }
-            Self::CloseSession { id } => (vec![], vec![*id]),
+            Self::OpenSession { ttl_ms: _, label: _ }
+            | Self::OpenSessionOnce { .. }
+            | Self::OpenProtectedSession { .. } => (vec![], vec![]),
+            Self::CloseSession { id } | Self::Evict(Eviction::Closed(id)) => (vec![], vec![*id]),
             Self::RegisterWorker(command) => {
                 (vec![Need::of(Write, Key::worker(&command.name))], vec![command.session])
             }
@@ -233,7 +233,9 @@ impl PolicyCommand {
             Self::Resize(set, _) | Self::Configure(set, _) => {
                 (vec![Need::of(Right::Admin, Key::network(set))], vec![])
             }
-            Self::Declare(session, _) | Self::Crashed(session) => (vec![], vec![*session]),
+            Self::Declare(session, _) | Self::Crashed(session) | Self::Died(session, _) => {
+                (vec![], vec![*session])
+            }
             Self::Report(session, reports) => {
                 let needs =
                     reports.iter().map(|(id, _)| Need::of(Right::Write, Key::partition(id)));

@@ -15,7 +15,7 @@ use crate::{
         extensible::{Since, extensible},
         id::{Epoch, Revision, SessionId},
         key::{AllocationId, Key},
-        level::{WITH_JOBS, WITH_LEASES, WITH_REMOVED_UNITS},
+        level::{WITH_AWAITED_RAW_GRANTS, WITH_JOBS, WITH_LEASES, WITH_REMOVED_UNITS},
         name::Name,
         resources::Resources,
     },
@@ -62,7 +62,7 @@ extensible! {
         1 => leased: Resources, since WITH_LEASES;
         /// The units of the grant.
         2 => units: Units, since WITH_LEASES;
-        /// Why the lease is being revoked.
+        /// Why the lease or the raw request is being revoked.
         3 => cause: Option<RevocationCause>, since WITH_LEASES;
         /// The job that has requested the lease, if it said so.
         4 => job: Option<Job>, since WITH_JOBS;
@@ -191,6 +191,16 @@ pub fn is_lease(state: &State, id: &AllocationId) -> bool {
     status_of(state, id).is_some_and(AllocationStatus::is_lease)
 }
 
+/// Returns whether no deadline ends the grant of an allocation, because its holder may still use it: a lease, or a raw request.
+#[must_use]
+pub fn awaits_holder(state: &State, id: &AllocationId) -> bool {
+    is_lease(state, id) || is_awaited_raw_request(state, id)
+}
+
+pub(crate) fn is_awaited_raw_request(state: &State, id: &AllocationId) -> bool {
+    state.level() >= WITH_AWAITED_RAW_GRANTS && state.allocation(id).is_some_and(|it| !it.required)
+}
+
 /// Returns the units of a pool, if it has any.
 #[must_use]
 pub fn units_of<'a>(state: &'a State, pool: &Name) -> Option<&'a Units> {
@@ -258,9 +268,18 @@ pub fn union(amount: &Resources, other: &Resources) -> Resources {
     names.map(|name| (name.clone(), amount.get(name).max(other.get(name)))).collect()
 }
 
-/// Returns the environment variables that name a command's units, such as `QUORATE_UNITS_GPU=0,1`.
+/// Returns the environment of a command that has these units. CUDA programs then see only the units of the resource `gpu`.
 #[must_use]
-pub fn unit_variables(units: &Units) -> Vec<(String, String)> {
+pub fn command_variables(units: &Units) -> Vec<(String, String)> {
+    let mut variables = unit_variables(units);
+    if let Some((_, gpus)) = units.iter().find(|(resource, _)| resource.as_str() == "gpu") {
+        variables.push(("CUDA_VISIBLE_DEVICES".to_owned(), gpus.join(",")));
+    }
+    variables
+}
+
+/// Returns the environment variables that name a command's units, such as `QUORATE_UNITS_GPU=0,1`.
+pub(crate) fn unit_variables(units: &Units) -> Vec<(String, String)> {
     let variable = |(resource, names): (&Name, &Vec<String>)| {
         let resource = resource.as_str().to_ascii_uppercase().replace(['.', '-'], "_");
         (format!("QUORATE_UNITS_{resource}"), names.join(","))

@@ -21,8 +21,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::{
     allocations::{
         grant::{
-            AllocationStatus, PoolUnits, covers, is_lease, removed_units, status_of, tenant_of,
-            units_of,
+            AllocationStatus, PoolUnits, awaits_holder, covers, removed_units, status_of,
+            tenant_of, units_of,
         },
         pool::{Allocation, AllocationState, Holder, Pool, validate_amount},
         sums::Usage,
@@ -143,8 +143,9 @@ fn check_allocation(state: &State, key: &Key, allocation: &Allocation, report: &
         }
         Holder::Partition(id) => {
             let partition = state.partition(id);
-            let is_lease = key.as_allocation().is_some_and(|it| is_lease(state, &it));
-            let live = partition.filter(|it| it.state != PartitionState::Deleted || is_lease);
+            let is_awaited = allocation.grant().is_some()
+                && key.as_allocation().is_some_and(|it| awaits_holder(state, &it));
+            let live = partition.filter(|it| it.state != PartitionState::Deleted || is_awaited);
             report.require(live.is_some(), key, format_args!("its partition {id} exists"));
             let owned = |grant: &crate::allocations::pool::AllocationGrant| {
                 live.is_some_and(|partition| {
@@ -182,8 +183,13 @@ fn check_units(
 fn check_status(state: &State, key: &Key, status: &AllocationStatus, report: &mut Report) {
     let allocation = key.id::<AllocationStatus>().and_then(|id| state.allocation(&id));
     let fits = allocation.is_some_and(|it| {
-        let is_revoked = matches!(it.state, AllocationState::Revoking { .. }) && status.is_lease();
-        covers(&it.amount, &status.leased) && is_revoked == status.cause.is_some()
+        let is_revoked = matches!(it.state, AllocationState::Revoking { .. });
+        // A raw request has no cause if it was revoked below feature level 13.
+        let fits_cause = match status.cause {
+            Some(_) => is_revoked && (status.is_lease() || !it.required),
+            None => !(is_revoked && status.is_lease()),
+        };
+        covers(&it.amount, &status.leased) && fits_cause
     });
     report.require(fits, key, format_args!("it fits its allocation"));
 }

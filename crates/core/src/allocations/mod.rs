@@ -9,8 +9,8 @@
 //! For example, `PutPool` creates a pool of four GPUs. `RequestAllocation` asks for two, and the
 //! allocation waits until the leader proposes `GrantAllocations`. Normally the holder ends it with
 //! `ReleaseAllocation`. If another tenant needs the GPUs first, `RevokeAllocations` starts a grace
-//! period, after which `EndAllocations` returns the allocation to waiting. For a lease, the leader
-//! evicts the holder's session instead, and the GPUs are free only once that has ended.
+//! period. If the holder has not let go by then, the leader evicts its session, and the GPUs are
+//! free only once that has ended.
 //!
 //! # Invariants
 //!

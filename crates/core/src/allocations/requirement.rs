@@ -74,6 +74,11 @@ impl State {
         self.allocations_of(id)
             .filter(|it| self.allocation(it).is_some_and(|it| !it.required))
             .filter(|it| has_lost_pool(self, &id.network, &it.pool))
+            // Such a revocation is final, and ends when the holder has let go.
+            .filter(|it| {
+                let cause = status_of(self, it).and_then(|status| status.cause);
+                cause != Some(super::grant::RevocationCause::Released)
+            })
     }
 
     /// Returns whether a partition has exactly the allocation that it requires, granted or not, or

@@ -19,7 +19,7 @@ use crate::{
         extensible::{Since, extensible},
         id::{Epoch, Revision},
         key::{Key, PartitionId},
-        level::{WITH_BREAKERS, WITH_REPLICAS, WITH_REPORTS},
+        level::{WITH_BREAKERS, WITH_PROTECTED_SESSIONS, WITH_REPLICAS, WITH_REPORTS},
         name::Name,
     },
     store::{
@@ -78,6 +78,8 @@ extensible! {
         2 => keeps_standbys: bool, since WITH_REPLICAS;
         /// Whether it has state in memory, which is lost unless it is saved.
         3 => keeps_state: bool, since WITH_BREAKERS;
+        /// The file lock that it has while it lives, if any. The cluster only compares this text.
+        4 => run_lock: String, since WITH_PROTECTED_SESSIONS;
     }
 }
 
@@ -85,7 +87,7 @@ impl Abilities {
     /// Takes the first fields in their order.
     #[must_use]
     pub fn new(reports_loads: bool, keeps_standbys: bool) -> Self {
-        Self { reports_loads, keeps_standbys, keeps_state: false }
+        Self { reports_loads, keeps_standbys, ..Self::default() }
     }
 }
 

@@ -258,6 +258,16 @@ pub enum Command {
         /// A label that identifies the client. May be empty.
         label: String,
     },
+    /// Opens a session that other clients can evict, but not close.
+    #[doc(hidden)]
+    OpenProtectedSession {
+        /// The id that the client has made up, as in `OpenSessionOnce`.
+        provisional: Option<SessionId>,
+        /// The time to live after the last keep-alive, in milliseconds.
+        ttl_ms: u64,
+        /// A label that identifies the client. May be empty.
+        label: String,
+    },
 }
 
 /// A network whose partitions the leader splits or merges.

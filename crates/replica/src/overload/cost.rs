@@ -132,6 +132,7 @@ fn is_control(command: &Command) -> bool {
         command,
         Command::OpenSession { .. }
             | Command::OpenSessionOnce { .. }
+            | Command::OpenProtectedSession { .. }
             | Command::Etcd(EtcdCommand::Grant { .. })
             | Command::CloseSession { .. }
             | Command::Evict(_)

@@ -98,6 +98,7 @@ impl GuardedCommand {
             groups: &groups.unwrap_or_default(),
             until: until(context),
             grace: Pace::of(context.session_ttl).grace.min(STOP_GRACE),
+            daemons: crate::guard::Daemons::Stop,
             stdin: reader.as_fd(),
             stdout: Stdio::piped(),
         })?;
@@ -138,7 +139,7 @@ impl GuardedCommand {
             };
             self.exit =
                 Some(exit.unwrap_or_else(|_| Err(Failure::retry("the worker is stopping"))));
-            // A daemon that left the process group may hold the pipe open: read only what is in it now.
+            // A process that the supervisor cannot find may hold the pipe open: read only what is in it now.
             let pipe = self.stdout.input();
             pipe.set_limit(pipe.get_ref().available()?);
         }

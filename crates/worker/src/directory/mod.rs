@@ -400,7 +400,7 @@ impl NetworkView {
 
 /// Returns a predicate that matches the same logical process as `process` with a different number
 /// of shards.
-pub(crate) fn replaced_by(process: &Name) -> impl Fn(&Name) -> bool {
+pub fn replaced_by(process: &Name) -> impl Fn(&Name) -> bool {
     let (id, count) = (logical_id(process), Shard::of(process).count);
     move |it| it.as_str().starts_with(id) && logical_id(it) == id && Shard::of(it).count != count
 }

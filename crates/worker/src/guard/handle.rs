@@ -16,6 +16,7 @@ use tokio::process::{Child, ChildStdout, Command};
 
 use super::{
     channel::Channel,
+    job::Daemons,
     message::{News, Request},
     process::Arguments,
     tree::{descendants, marked},
@@ -37,6 +38,8 @@ pub struct Guarded<'a> {
     pub until: Duration,
     /// How long before the deadline the command gets SIGTERM.
     pub grace: Duration,
+    /// What happens to its daemons if it ends normally.
+    pub daemons: Daemons,
     /// The command's standard input.
     pub stdin: BorrowedFd<'a>,
     /// The command's standard output.
@@ -85,15 +88,30 @@ impl Guard {
     pub fn start(guarded: Guarded<'_>) -> io::Result<Self> {
         let (channel, theirs) = Channel::pair()?;
         channel.send_file(guarded.stdin)?;
-        let Guarded { binary, command, environment, groups, until, grace, stdin: _, stdout } =
-            guarded;
+        let Guarded {
+            binary,
+            command,
+            environment,
+            groups,
+            until,
+            grace,
+            daemons,
+            stdin: _,
+            stdout,
+        } = guarded;
         let mark = format!("_QUORATE_JOB_{}_{}", std::process::id(), BootClock.now().as_nanos());
         let program = binary.map_or_else(own_program, |binary| Ok(binary.to_owned()))?;
         let process = Command::new(program)
             .arg0("quorate")
             .args(
-                Arguments { until, grace, groups: groups.to_vec(), command: command.to_vec() }
-                    .to_args(),
+                Arguments {
+                    until,
+                    grace,
+                    daemons,
+                    groups: groups.to_vec(),
+                    command: command.to_vec(),
+                }
+                .to_args(),
             )
             .envs(environment.iter().map(|(name, value)| (name, OsStr::new(value))))
             .envs(clock_variable())
@@ -206,7 +224,7 @@ mod tests {
         let process = Command::new("sleep").arg("1000").kill_on_drop(true).spawn().unwrap();
         let mut guard =
             Guard { process, channel, group: None, mark: String::new(), pending_event: None };
-        let ended = || News::Ended(Ended { how: How::Exit(0), ran_out: false });
+        let ended = || News::Ended(Ended { how: How::Exit(0), ran_out: false, stopped_daemons: 0 });
         theirs.send(&ended().to_string()).unwrap();
         drop(theirs);
         // Heard, while the guard's process is still there.

@@ -3,8 +3,8 @@
 //! | how the command ends | its descendants |
 //! | --- | --- |
 //! | after a stop signal | got that signal too, and are awaited until SIGKILL is sent |
-//! | by another signal | get SIGTERM, and SIGKILL after the grace period |
-//! | normally | are killed if they are in its process group, or below a process that is; the others are daemons, and stay |
+//! | in any other way | get SIGTERM, and SIGKILL after the grace period |
+//! | normally, with [`Daemons::Keep`] | are killed if they are in its process group, or below a process that is; the others stay |
 //!
 //! Only SIGKILL goes past a nested guard. Its owner forwards the other signals, and a second SIGTERM may abort a save.
 //!
@@ -39,17 +39,29 @@ use super::{
 /// The exit codes with which a shell reports that a signal has ended its last command.
 const SIGNALLED: RangeInclusive<i32> = 129..=159;
 
+/// What happens to the descendants that have left a command's process group, when the command ends normally.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Daemons {
+    /// They are stopped like all others.
+    Stop,
+    /// They keep running, without what the command has held.
+    Keep,
+}
+
 /// A running command.
 #[derive(Debug)]
 pub(super) struct Job {
     /// The command's process id, which is also the id of its process group.
     leader: Pid,
     grace: Duration,
+    daemons: Daemons,
+    /// How many descendants outside its process group were stopped because the command had ended normally.
+    pub(super) stopped_daemons: usize,
     /// The last stop signal. SIGKILL is final.
     stop: Option<Signal>,
     /// The command's exit status, once it is reaped.
     exit: Option<How>,
-    /// When the descendants of a command that died unasked are killed.
+    /// When the descendants of a command that ended unasked are killed.
     kill_at: Option<Duration>,
     is_subreaper: bool,
     _lifeline: Lifeline,
@@ -64,6 +76,7 @@ impl Job {
         command: &[OsString],
         stdin: Option<OwnedFd>,
         grace: Duration,
+        daemons: Daemons,
     ) -> io::Result<Self> {
         let missing = || io::Error::new(io::ErrorKind::InvalidInput, "a command is missing");
         let (program, arguments) = command.split_first().ok_or_else(missing)?;
@@ -78,6 +91,8 @@ impl Job {
         Ok(Self {
             leader,
             grace,
+            daemons,
+            stopped_daemons: 0,
             stop: None,
             exit: None,
             kill_at: None,
@@ -135,13 +150,16 @@ impl Job {
             let is_normal =
                 self.stop.is_none() && matches!(how, How::Exit(code) if !SIGNALLED.contains(&code));
             let mut rest = match descendants(getpid()) {
-                Some(rest) if !is_normal => rest,
+                Some(rest) if !is_normal || self.daemons == Daemons::Stop => rest,
                 rest => {
                     self.kill_attached(rest.unwrap_or_default());
                     return Some(how);
                 }
             };
             extract_subtrees(&mut rest, Descendant::is_guard);
+            if is_normal {
+                self.stopped_daemons = rest.iter().filter(|it| !self.is_in_group(it)).count();
+            }
             let unasked = rest.iter().filter(|it| !self.was_asked(it, how));
             unasked.for_each(|it| send(kill_process, it.pid, Signal::TERM));
             self.kill_at = self.stop.is_none().then_some(now + self.grace);

@@ -26,7 +26,7 @@ pub enum News {
     Late,
     /// The command could not be started, for this reason.
     Failed(String),
-    /// The command has exited, and so have its descendants, except for the daemons of one that ended normally.
+    /// The command has exited, and so have its descendants, except for daemons that were to be kept.
     Ended(Ended),
 }
 
@@ -37,6 +37,8 @@ pub struct Ended {
     pub how: How,
     /// Whether the deadline caused a SIGTERM or SIGKILL.
     pub ran_out: bool,
+    /// How many descendants outside its process group were stopped because it had ended normally.
+    pub stopped_daemons: usize,
 }
 
 /// The exit status of an OS process.
@@ -87,13 +89,13 @@ impl fmt::Display for News {
             Self::Stopped(signal) => write!(f, "stopped {}", signal.as_raw()),
             Self::Late => f.write_str("late"),
             Self::Failed(why) => write!(f, "failed {why}"),
-            Self::Ended(Ended { how, ran_out }) => {
+            Self::Ended(Ended { how, ran_out, stopped_daemons }) => {
                 let (word, number) = match how {
                     How::Exit(code) => ("exit", code),
                     How::Signal(signal) => ("signal", signal),
                 };
                 let why = if *ran_out { "ran-out" } else { "itself" };
-                write!(f, "ended {why} {word} {number}")
+                write!(f, "ended {why} {stopped_daemons} {word} {number}")
             }
         }
     }
@@ -109,7 +111,9 @@ impl News {
             "late" => Some(Self::Late),
             "failed" => Some(Self::Failed(rest.to_owned())),
             "ended" => {
-                let (why, how) = rest.split_once(' ')?;
+                let (why, rest) = rest.split_once(' ')?;
+                let (daemons, how) = rest.split_once(' ')?;
+                let stopped_daemons = daemons.parse().ok()?;
                 let (word, number) = how.split_once(' ')?;
                 let number = number.parse().ok()?;
                 let how = match word {
@@ -117,7 +121,7 @@ impl News {
                     "signal" => How::Signal(number),
                     _ => return None,
                 };
-                Some(Self::Ended(Ended { how, ran_out: why == "ran-out" }))
+                Some(Self::Ended(Ended { how, ran_out: why == "ran-out", stopped_daemons }))
             }
             _ => None,
         }
@@ -153,8 +157,8 @@ mod tests {
             News::Stopped(Signal::TSTP),
             News::Late,
             News::Failed("no such file (os error 2)".to_owned()),
-            News::Ended(Ended { how: How::Exit(7), ran_out: false }),
-            News::Ended(Ended { how: How::Signal(9), ran_out: true }),
+            News::Ended(Ended { how: How::Exit(7), ran_out: false, stopped_daemons: 2 }),
+            News::Ended(Ended { how: How::Signal(9), ran_out: true, stopped_daemons: 0 }),
         ] {
             assert_eq!(News::parse(&news.to_string()), Some(news));
         }

@@ -13,8 +13,8 @@
 //! `quorate` ([`Guarded::binary`]).
 //!
 //! Invariants: as long as the guard runs, no descendant of the command runs after the owner's last
-//! deadline. None is left when the guard reports that the command has ended, except for the daemons
-//! of a command that ended normally. A guard that is killed takes the command's process group with
+//! deadline. None is left when the guard reports that the command has ended, unless the owner
+//! has asked to keep its daemons. A guard that is killed takes the command's process group with
 //! it, and its owner kills the other descendants. All this needs Linux: elsewhere it holds only for the
 //! command's process group, and only while the guard or its owner runs.
 //!
@@ -30,6 +30,7 @@ pub(crate) mod tree;
 
 pub use self::{
     handle::{Guard, Guarded, Pace},
+    job::Daemons,
     message::{Ended, How, News},
     process::serve_if_guard,
 };

@@ -24,7 +24,7 @@ use tokio::{
 use super::{
     channel::Channel,
     deadline::Deadline,
-    job::Job,
+    job::{Daemons, Job},
     message::{Ended, How, News, Request},
 };
 
@@ -38,6 +38,7 @@ pub(super) struct Arguments {
     pub(super) until: Duration,
     /// How long before the deadline the command gets SIGTERM.
     pub(super) grace: Duration,
+    pub(super) daemons: Daemons,
     /// The control groups that the command must join.
     pub(super) groups: Vec<PathBuf>,
     /// The command and its arguments.
@@ -47,7 +48,8 @@ pub(super) struct Arguments {
 impl Arguments {
     pub(super) fn to_args(&self) -> Vec<OsString> {
         let nanos = |time: Duration| OsString::from(time.as_nanos().to_string());
-        let own = [OsString::from(GUARD), nanos(self.until), nanos(self.grace)];
+        let daemons = OsString::from(if self.daemons == Daemons::Keep { "keep" } else { "stop" });
+        let own = [OsString::from(GUARD), nanos(self.until), nanos(self.grace), daemons];
         let count = OsString::from(self.groups.len().to_string());
         let groups = self.groups.iter().map(|group| group.clone().into_os_string());
         let own = own.into_iter().chain([count]).chain(groups);
@@ -61,9 +63,10 @@ impl Arguments {
         }
         let mut nanos = || args.next()?.to_str()?.parse().ok().map(Duration::from_nanos);
         let (until, grace) = (nanos()?, nanos()?);
+        let daemons = if args.next()? == "keep" { Daemons::Keep } else { Daemons::Stop };
         let count: usize = args.next()?.to_str()?.parse().ok()?;
         let groups = args.by_ref().take(count).map(PathBuf::from).collect();
-        Some(Self { until, grace, groups, command: args.collect() })
+        Some(Self { until, grace, daemons, groups, command: args.collect() })
     }
 }
 
@@ -109,7 +112,8 @@ async fn run(arguments: Arguments) -> io::Result<()> {
     // The guard joins the control groups itself, and the command inherits them.
     let join = |group: &PathBuf| fs::write(group.join("cgroup.procs"), "0");
     let joined = arguments.groups.iter().try_for_each(join);
-    let started = joined.and_then(|()| Job::start(&arguments.command, stdin, arguments.grace));
+    let started = joined
+        .and_then(|()| Job::start(&arguments.command, stdin, arguments.grace, arguments.daemons));
     let mut job = match started {
         Ok(job) => job,
         Err(error) => {
@@ -119,7 +123,8 @@ async fn run(arguments: Arguments) -> io::Result<()> {
     };
     notify(&owner, &News::Started(job.id()));
     let how = guard(&mut job, &mut deadline, &owner, &mut children, &mut timer).await;
-    notify(&owner, &News::Ended(Ended { how, ran_out: deadline.ran_out() }));
+    let ended = Ended { how, ran_out: deadline.ran_out(), stopped_daemons: job.stopped_daemons };
+    notify(&owner, &News::Ended(ended));
     Ok(())
 }
 
@@ -176,7 +181,7 @@ mod tests {
         let command = ["sh", "-c", "exit 3"].map(OsString::from).to_vec();
         let (until, grace) = (Duration::new(12, 345), Duration::from_millis(6));
         let groups = vec![PathBuf::from("/sys/fs/cgroup/a b")];
-        let arguments = Arguments { until, grace, groups, command };
+        let arguments = Arguments { until, grace, daemons: Daemons::Keep, groups, command };
         assert_eq!(Arguments::parse(arguments.to_args().into_iter()), Some(arguments));
         let other = ["kv", "get", "k"].map(OsString::from);
         assert_eq!(Arguments::parse(other.into_iter()), None);

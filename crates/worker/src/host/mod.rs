@@ -297,7 +297,6 @@ fn holders<'a>(
     session: &'a SessionOptions,
 ) -> impl Fn(&Client) -> Holder + use<'a> {
     let lock = RunLock::acquire(client, None, &format!("worker-{name}"));
-    let lock = lock.and_then(RunLock::shared_with_children);
     // A drain has its own limits.
     let handoff_timeout = Duration::MAX;
     let options =

@@ -16,7 +16,7 @@ use quorate_core::{
     internal::timing::QUICK_MS,
     internal::{
         Shard,
-        lease::{Units, unit_variables},
+        lease::{Units, command_variables},
     },
 };
 use tokio::{
@@ -81,7 +81,7 @@ impl WorkerContext {
             tasks: TaskTracker::new(),
             session_ttl: self.session_ttl,
             groups: self.groups.clone(),
-            units: unit_variables(units).into(),
+            units: command_variables(units).into(),
             kill_at,
             message_bytes_max: self.limits.emitted_bytes_max(),
             security: self.client.security().clone(),

@@ -39,7 +39,7 @@ const TTL: Duration = Duration::from_secs(1);
 
 async fn open(clients: &Clients, ttl: Duration) -> Result<v1::SessionId, Status> {
     let ttl_ms = u64::try_from(ttl.as_millis()).unwrap();
-    let request = v1::OpenSessionRequest { ttl_ms, label: "test".into(), context: None };
+    let request = v1::OpenSessionRequest { ttl_ms, label: "test".into(), ..Default::default() };
     let answer = clients.session.clone().open(request).await?.into_inner();
     assert_eq!(answer.ttl_ms, ttl_ms);
     let session = answer.session.unwrap();
@@ -48,7 +48,7 @@ async fn open(clients: &Clients, ttl: Duration) -> Result<v1::SessionId, Status>
 }
 
 async fn close(clients: &Clients, session: v1::SessionId) -> Result<(), Status> {
-    let request = v1::CloseSessionRequest { session: Some(session), context: None };
+    let request = v1::CloseSessionRequest { session: Some(session), ..Default::default() };
     clients.session.clone().close(request).await.map(drop)
 }
 
@@ -159,7 +159,8 @@ async fn invalid_or_excess_sessions_are_refused_with_the_field_and_rule() {
         assert_eq!(details.field, "ttl_ms");
         assert!(details.rule.contains("1000") && details.rule.contains("3600000"), "{details:?}");
     }
-    let request = v1::OpenSessionRequest { ttl_ms: 1_000, label: "x".repeat(129), context: None };
+    let request =
+        v1::OpenSessionRequest { ttl_ms: 1_000, label: "x".repeat(129), ..Default::default() };
     let refused = clients.session.clone().open(request).await.unwrap_err();
     assert_eq!(assert_error(&refused, Code::InvalidArgument, Reason::InvalidField).field, "label");
     // The default would take 100,000 sessions to reach.
@@ -173,7 +174,7 @@ async fn invalid_or_excess_sessions_are_refused_with_the_field_and_rule() {
     let refused = keeping.keep(&vec![session; 1_001]).await.unwrap_err();
     let details = assert_error(&refused, Code::InvalidArgument, Reason::LimitExceeded);
     assert_eq!(details.field, "sessions");
-    let request = v1::CloseSessionRequest { session: None, context: None };
+    let request = v1::CloseSessionRequest::default();
     let refused = clients.session.clone().close(request).await.unwrap_err();
     assert_eq!(
         assert_error(&refused, Code::InvalidArgument, Reason::InvalidField).field,
@@ -266,10 +267,15 @@ async fn opening_and_closing_a_session_record_the_label_and_reason() {
     let request = v1::OpenSessionRequest {
         ttl_ms: 60_000,
         label: "holder".into(),
+        protect: true,
         context: context("maintenance"),
     };
     let opened = clients[0].session.clone().open(request).await.unwrap().into_inner();
-    let request = v1::CloseSessionRequest { session: opened.session, context: context("done") };
+    let request = v1::CloseSessionRequest {
+        session: opened.session,
+        holder_stopped: true,
+        context: context("done"),
+    };
     let closed = clients[1].session.clone().close(request).await.unwrap().into_inner();
     for (header, reason) in [(opened.header, "maintenance"), (closed.header, "done")] {
         let revision = Revision(header.unwrap().revision);
@@ -280,6 +286,7 @@ async fn opening_and_closing_a_session_record_the_label_and_reason() {
     let request = v1::OpenSessionRequest {
         ttl_ms: 60_000,
         label: String::new(),
+        protect: false,
         context: context(&"x".repeat(1_025)),
     };
     let refused = clients[0].session.clone().open(request).await.unwrap_err();

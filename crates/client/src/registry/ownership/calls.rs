@@ -23,7 +23,16 @@ use crate::{
 
 /// Ends the session of a dead holder. Succeeds if it has already ended.
 pub(super) async fn end_crashed(client: &Client, id: SessionId) -> Result<(), Error> {
-    match Call::new(client, Crashed(id)).await {
+    end_dead(client, id, String::new()).await
+}
+
+/// Like [`end_crashed`], if the session has declared `run_lock`, which is free. An empty one is not checked.
+pub(super) async fn end_dead(
+    client: &Client,
+    id: SessionId,
+    run_lock: String,
+) -> Result<(), Error> {
+    match Call::new(client, Crashed(id, run_lock)).await {
         Err(error) if error.reason() != Some(Reason::SessionExpired) => Err(error),
         _ => Ok(()),
     }
@@ -42,6 +51,7 @@ impl Operation for Declare {
         (request.serves_at_once, request.keeps_standbys) =
             (!self.1.reports_loads, self.1.keeps_standbys);
         request.keeps_state = self.1.keeps_state;
+        request.run_lock.clone_from(&self.1.run_lock);
         (request.session, request.context) = (Some(self.0.into()), carried.context);
         request
     }
@@ -170,7 +180,7 @@ impl Operation for AnnounceStop {
 }
 
 #[derive(Debug, Clone)]
-struct Crashed(SessionId);
+struct Crashed(SessionId, String);
 
 impl Operation for Crashed {
     type Output = ();
@@ -178,6 +188,7 @@ impl Operation for Crashed {
 
     fn request(&self, carried: Carried) -> Self::Request {
         let mut request = v1::CrashedRequest::default();
+        request.run_lock.clone_from(&self.1);
         (request.session, request.context) = (Some(self.0.into()), carried.context);
         request
     }

@@ -56,16 +56,21 @@ impl Registration {
         pause: Duration,
         name_wait_timeout: Duration,
     ) -> BoxFuture<'static, Result<bool, Error>> {
-        let Self { client, worker, profile, lock, abilities, predecessor, .. } = self.clone();
+        let Self { client, worker, profile, lock, mut abilities, predecessor, .. } = self.clone();
         let session = session.clone();
         let register = async move {
             sleep(pause).await;
             let (give_up, mut logged) = (Instant::now() + name_wait_timeout, false);
-            lock.iter().for_each(|lock| lock.record(&client, session.id()));
+            if let Some(lock) = &lock {
+                lock.record(&client, session.id());
+                abilities.run_lock.clone_from(&lock.id);
+            }
             let has_replicas =
                 abilities.keeps_standbys || profile.labels.contains_key(RESIZABLE_LABEL.0);
-            let mut is_declared =
-                !abilities.reports_loads && !abilities.keeps_state && !has_replicas;
+            let mut is_declared = !abilities.reports_loads
+                && !abilities.keeps_state
+                && !has_replicas
+                && lock.is_none();
             loop {
                 let retry_at = Instant::now() + RETRY_AFTER;
                 if let Some(lock) = &lock {

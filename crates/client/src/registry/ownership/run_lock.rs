@@ -1,11 +1,12 @@
 //! The file lock that proves to others on this machine that a holder is dead (guarantee 38).
 //!
-//! A holder locks a file of its own for as long as it may act, and writes its session there. Whoever gets that lock
-//! later knows that the holder has stopped. A new run looks for that when it starts, and [`super::witness`] while it runs.
+//! A holder locks a file of its own for as long as it may act, and writes its session there. A new run looks for free locks when
+//! it starts, and [`super::witness`] while it runs. The proof has three parts:
 //!
-//! The file also names itself: the kernel's boot id, with its device and inode. So a copy, another machine and a reboot
-//! all prove nothing. A forked child inherits the lock, which stays held until the child has ended or called `exec`. A
-//! clone of a running virtual machine cannot be told from the original.
+//! - The lock is free, so the holder has stopped. The file names itself: the kernel's boot id, with its device and inode. So a
+//!   copy, another machine and a reboot all prove nothing. A clone of a running virtual machine cannot be told from the original.
+//! - No process that the holder has started is running ([`Family`]). While one is, or if that is unknown, the session expires.
+//! - The session has declared the same lock, which the cluster checks. So a file that names another session ends nothing.
 
 use std::{
     convert::Infallible,
@@ -17,12 +18,19 @@ use std::{
     time::Duration,
 };
 
-use quorate_core::{ClusterId, SessionId};
-use quorate_platform::{lock_identity, log, private, share_with_children, try_lock};
+use quorate_core::{ClusterId, SessionId, internal::status::Abilities};
+use quorate_platform::{
+    family::{Descendants, Family},
+    lock_identity, log, private, try_lock,
+};
 use serde::{Deserialize, Serialize};
 
-use super::{Ownership, calls::end_crashed, witness::witness};
-use crate::client::Client;
+use super::{
+    Ownership,
+    calls::{Declare, end_dead},
+    witness::witness,
+};
+use crate::{call::Call, client::Client};
 
 const EXTENSION: &str = "holder";
 const SCOPE_CHARS_MAX: usize = 200;
@@ -32,7 +40,8 @@ const OLD: Duration = Duration::from_secs(24 * 3_600);
 /// The content of a file.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Claim {
-    file: String,
+    /// The holder's [`RunLock::id`].
+    pub(super) lock: String,
     pub(super) cluster: ClusterId,
     pub(super) session: SessionId,
 }
@@ -44,6 +53,8 @@ pub struct RunLock {
     /// How the names of the files begin whose holders do the same work.
     prefix: String,
     file: File,
+    /// The identity of the file, a space, and the family of this process.
+    pub(super) id: String,
 }
 
 impl RunLock {
@@ -69,22 +80,35 @@ impl RunLock {
             |it: char| if it.is_ascii_alphanumeric() || "._-".contains(it) { it } else { '-' };
         let prefix: String = scope.chars().take(SCOPE_CHARS_MAX).map(plain).chain(['@']).collect();
         let path = dir.join(format!("{prefix}{:016x}.{EXTENSION}", rand::random::<u64>()));
+        let Some(family) = Family::of_this_process() else {
+            log::info!(
+                scope,
+                "cannot track the child processes, so a failover after a crash waits for the TTL"
+            );
+            return Ok(None);
+        };
         let file = private::options().create_new(true).open(&path)?;
-        let lock = Self { path, prefix, file };
-        Ok((try_lock(&lock.file)? && lock_identity(&lock.file).is_some()).then_some(lock))
+        let mut lock = Self { path, prefix, file, id: String::new() };
+        let Some(identity) = lock_identity(&lock.file) else { return Ok(None) };
+        lock.id = format!("{identity} {family}");
+        Ok(try_lock(&lock.file)?.then_some(lock))
     }
 
-    /// Lets the commands that this process starts hold the lock too, so that it is free only when all have ended.
-    #[must_use]
-    pub fn shared_with_children(self: Arc<Self>) -> Option<Arc<Self>> {
-        share_with_children(&self.file).ok().map(|()| self)
+    /// Makes this the lock of a session that is no worker's. Call it before the session holds anything.
+    pub async fn declare(&self, client: &Client, session: SessionId) {
+        self.record(client, session);
+        let mut abilities = Abilities::default();
+        abilities.run_lock.clone_from(&self.id);
+        if let Err(error) = Call::new(client, Declare(session, abilities)).await {
+            log::info!(%session, %error, "cannot declare the lock file, so a failover after a crash waits for the TTL");
+        }
     }
 
-    /// Writes the holder's session to the file. Call it before the session holds anything.
-    pub fn record(&self, client: &Client, session: SessionId) {
-        let known = lock_identity(&self.file).zip(client.watermark().cluster_id());
-        let Some((file, cluster)) = known else { return };
-        let claim = serde_json::to_vec(&Claim { file, cluster, session }).expect("it has no map");
+    /// Writes the holder's session to the file. The session must also declare [`RunLock::id`].
+    pub(super) fn record(&self, client: &Client, session: SessionId) {
+        let Some(cluster) = client.watermark().cluster_id() else { return };
+        let claim = Claim { lock: self.id.clone(), cluster, session };
+        let claim = serde_json::to_vec(&claim).expect("it has no map");
         // No fsync: the claim is void after a reboot.
         if let Err(error) = self.file.set_len(0).and_then(|()| self.file.write_all_at(&claim, 0)) {
             log::warn!(path = %self.path.display(), %error, "cannot write the lock file, so a restart after a crash waits for the TTL");
@@ -103,9 +127,11 @@ impl RunLock {
         let Some(cluster) = client.watermark().cluster_id() else { return };
         for Orphan { path, claim, is_old, _lock } in self.orphans() {
             let is_done = match claim {
-                Some(Claim { session, cluster: of, .. }) if of == cluster => {
+                Some((Claim { lock, session, cluster: of }, family))
+                    if of == cluster && family.descendants() == Descendants::Gone =>
+                {
                     log::info!(%session, "an earlier run is dead; ending its session");
-                    let ended = end_crashed(client, session).await;
+                    let ended = end_dead(client, session, lock).await;
                     ended.inspect_err(|error| log::warn!(%session, %error, "cannot end the session of a dead run")).is_ok()
                 }
                 other => other.is_none(),
@@ -121,7 +147,7 @@ impl RunLock {
         let Some((dir, cluster)) = self.path.parent().zip(client.watermark().cluster_id()) else {
             return std::future::pending().await;
         };
-        witness(dir, cluster, |session| end_crashed(client, session)).await
+        witness(dir, cluster, |session, lock| end_dead(client, session, lock)).await
     }
 
     /// Locks the files whose holders are dead, one at a time.
@@ -152,7 +178,7 @@ pub(super) fn with_run_lock(mut ownership: Ownership, lock: Option<Arc<RunLock>>
 pub(super) struct Orphan {
     pub(super) path: PathBuf,
     /// `None` if the file proves nothing.
-    pub(super) claim: Option<Claim>,
+    pub(super) claim: Option<(Claim, Family)>,
     is_old: bool,
     _lock: File,
 }
@@ -168,7 +194,12 @@ impl Orphan {
         try_lock(&file).ok()?.then_some(())?;
 
         let claim = serde_json::from_reader::<_, Claim>(io::BufReader::new(&file)).ok();
-        let claim = claim.filter(|it| lock_identity(&file).as_ref() == Some(&it.file));
+        let claim = claim.and_then(|claim| {
+            let (identity, family) = claim.lock.split_once(' ')?;
+            let family = family.parse().ok()?;
+            let is_original = lock_identity(&file)? == identity;
+            is_original.then_some((claim, family))
+        });
         Some(Self { path, claim, is_old, _lock: file })
     }
 }
@@ -198,8 +229,8 @@ mod tests {
         let holder = |cluster, revision| {
             let lock = RunLock::create(dir.path(), "carts").unwrap()?;
             let session = SessionId { restore: RestoreEpoch(0), revision: Revision(revision) };
-            let (file, cluster) = (lock_identity(&lock.file)?, ClusterId(cluster));
-            serde_json::to_writer(&lock.file, &Claim { file, cluster, session }).unwrap();
+            let claim = Claim { lock: lock.id.clone(), cluster: ClusterId(cluster), session };
+            serde_json::to_writer(&lock.file, &claim).unwrap();
             Some(lock)
         };
         let (Some(_alive), foreign) = (holder(1, 1), holder(2, 2)) else {
@@ -207,7 +238,7 @@ mod tests {
         };
 
         let reported = std::cell::RefCell::new(Vec::new());
-        let end = async |session: SessionId| {
+        let end = async |session: SessionId, _lock: String| {
             reported.borrow_mut().push(session.revision.get());
             if session.revision == Revision(3) { Err("refused") } else { Ok(()) }
         };
@@ -237,8 +268,8 @@ mod tests {
             return assert!(quorate_platform::boot_time().is_none(), "Linux has identities");
         };
         let session = SessionId { restore: RestoreEpoch(0), revision: Revision(7) };
-        let file = lock_identity(&lock.file).unwrap();
-        serde_json::to_writer(&lock.file, &Claim { file, cluster: ClusterId(1), session }).unwrap();
+        let claim = Claim { lock: lock.id.clone(), cluster: ClusterId(1), session };
+        serde_json::to_writer(&lock.file, &claim).unwrap();
         let name = lock.path.file_name().unwrap();
         fs::copy(&lock.path, copied.path().join(name)).unwrap();
         fs::hard_link(&lock.path, linked.path().join(name)).unwrap();

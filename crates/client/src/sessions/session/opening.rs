@@ -63,6 +63,7 @@ impl Opening {
         let mut message = v1::SessionOpening::default();
         (message.cluster_id, message.provisional) = (cluster.get(), Some(provisional.into()));
         (message.ttl_ms, message.label) = (millis(ttl), label);
+        message.protect = true;
         Ok(Some(Arc::new(Self { provisional, message, opened: OnceLock::new() })))
     }
 

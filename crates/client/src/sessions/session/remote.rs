@@ -77,7 +77,12 @@ impl Operation for OpenSession {
     fn request(&self, carried: Carried) -> v1::OpenSessionRequest {
         self.sent_at.set(self.clock.now());
         let ttl_ms = millis(self.ttl);
-        v1::OpenSessionRequest { ttl_ms, label: self.label.clone(), context: carried.context }
+        v1::OpenSessionRequest {
+            ttl_ms,
+            label: self.label.clone(),
+            protect: true,
+            context: carried.context,
+        }
     }
 
     fn read(&self, answer: v1::OpenSessionResponse) -> Result<OpenedSession, ConvertError> {
@@ -105,7 +110,8 @@ impl Operation for CloseSession {
     );
 
     fn request(&self, carried: Carried) -> v1::CloseSessionRequest {
-        v1::CloseSessionRequest { session: Some(self.id.into()), context: carried.context }
+        let session = Some(self.id.into());
+        v1::CloseSessionRequest { session, holder_stopped: true, context: carried.context }
     }
 
     fn read(&self, _answer: v1::CloseSessionResponse) -> Result<(), ConvertError> {
@@ -131,7 +137,8 @@ pub(crate) fn close_in_background(link: &Arc<Link>, id: SessionId) {
         let connection = link.pool.connection(link.pool.pick_again(&mut TriedEndpoints::default()));
         let mut service = SessionServiceClient::new(connection.channel.clone());
         let context = link.config.audit(None);
-        let request = v1::CloseSessionRequest { session: Some(id.into()), context };
+        let request =
+            v1::CloseSessionRequest { session: Some(id.into()), holder_stopped: true, context };
         let closed = timeout(link.config.attempt_timeout, service.close(request)).await;
         if !matches!(closed, Ok(Ok(_))) {
             log::debug!(session = %id, "cannot close the session; it will expire");

@@ -504,7 +504,7 @@ impl session::SessionService for Script {
         request: Request<v1::CloseSessionRequest>,
     ) -> Result<Response<v1::CloseSessionResponse>, Status> {
         self.asked.lock().push((Asked::Close(request.into_inner()), None));
-        Ok(Response::new(v1::CloseSessionResponse { header: Some(header(1)) }))
+        Ok(Response::new(v1::CloseSessionResponse { header: Some(header(1)), evicted: false }))
     }
 
     async fn list(

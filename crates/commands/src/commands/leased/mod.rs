@@ -33,7 +33,7 @@ use quorate_client::{
 };
 use quorate_core::PoolPolicy;
 use quorate_worker::{
-    guard::{Ended, Guard, Guarded, How, News, Pace},
+    guard::{Daemons, Ended, Guard, Guarded, How, News, Pace},
     internal::{descendants, supervisor_of, survivors_of},
 };
 use rustix::process::{Pid, Signal, test_kill_process};
@@ -59,6 +59,8 @@ pub(super) struct Leased<'a> {
     pub(super) command: &'a [OsString],
     pub(super) environment: &'a [(&'a str, String)],
     pub(super) session: &'a Session,
+    /// Whether the user has asked to leave the command's daemons running.
+    pub(super) keeps_daemons: bool,
     /// The grant, if that is what is held.
     pub(super) grant: Option<&'a PoolGrant>,
     /// The policy of the grant's pool. The default for a lock.
@@ -119,7 +121,7 @@ impl Leased<'_> {
                     }
                     course.note_pause(pace.grace);
                     if let Some(ended) = self.handle_event(news, &course)? {
-                        self.report_survivors(&guard);
+                        self.report_daemons(&guard, ended);
                         return match course.revoked {
                             Some(notice) => Err(self.revoked(notice, ended.how).into()),
                             None => Ok(ended.how.exit_code()),
@@ -161,7 +163,13 @@ impl Leased<'_> {
         }
     }
 
-    fn report_survivors(&self, guard: &Guard) {
+    fn report_daemons(&self, guard: &Guard, ended: Ended) {
+        if ended.stopped_daemons > 0 {
+            note(&format!(
+                "stopped {} that the command left running; wait for background jobs, or pass --keep-daemons",
+                text::count(ended.stopped_daemons as u64, "detached process"),
+            ));
+        }
         let survivors = survivors_of(guard);
         let Some(first) = survivors.first() else { return };
         note(&format!(
@@ -202,6 +210,7 @@ impl Leased<'_> {
             groups: &[],
             until: valid_until(self.session),
             grace: Pace::of(self.session.ttl()).grace,
+            daemons: if self.keeps_daemons { Daemons::Keep } else { Daemons::Stop },
             stdin: io::stdin().as_fd(),
             stdout: Stdio::inherit(),
         })

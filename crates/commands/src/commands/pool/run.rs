@@ -11,7 +11,7 @@ use quorate_client::{
 };
 use quorate_core::{
     Job,
-    internal::lease::{JOB_FIELD_BYTES_MAX, unit_variables},
+    internal::lease::{JOB_FIELD_BYTES_MAX, command_variables},
 };
 use tokio::sync::watch;
 
@@ -51,7 +51,7 @@ pub(super) async fn run(context: &Context, args: PoolRun) -> Result<ExitCode> {
             return Err(Failure::rejected(format!("stopped by {} while waiting for the allocation", signal.name)).into());
         }
     };
-    let units = unit_variables(grant.all_units());
+    let units = command_variables(grant.all_units());
     let mut environment = vec![
         ("QUORATE_GRANT_ID", grant.id().to_string()),
         ("QUORATE_GRANT_TOKEN", grant.epoch().token().to_string()),
@@ -66,6 +66,7 @@ pub(super) async fn run(context: &Context, args: PoolRun) -> Result<ExitCode> {
         command: &args.command,
         environment: &environment,
         session: grant.session(),
+        keeps_daemons: args.keep_daemons,
         grant: Some(&grant),
         policy: policy.subscribe(),
         supervisor,

@@ -16,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) async fn end_sessions(coordinator: Coordinator) {
     match private::run_dir() {
         Ok(Some(dir)) => {
-            let end = |session| end(&coordinator, session);
+            let end = |session, lock| end(&coordinator, session, lock);
             match witness(&dir, coordinator.cluster_id(), end).await {}
         }
         Ok(None) => {}
@@ -26,9 +26,10 @@ pub(super) async fn end_sessions(coordinator: Coordinator) {
     }
 }
 
-async fn end(coordinator: &Coordinator, session: SessionId) -> Result<()> {
+/// A coordinator may end any session, and any holder can write the file. So apply checks that the lock is this session's.
+async fn end(coordinator: &Coordinator, session: SessionId, lock: String) -> Result<()> {
     let origin = Origin::new("coordinator", "the holder's file lock proves that it is dead");
-    let request = Request { origin, ..Command::Policy(PolicyCommand::Crashed(session)).into() };
+    let request = Request { origin, ..Command::Policy(PolicyCommand::Died(session, lock)).into() };
     match coordinator.propose(request, Instant::now() + TIMEOUT).await?.outcome.result {
         Err(rejection) if rejection.reason != Reason::SessionExpired => {
             bail!("{}", rejection.message)

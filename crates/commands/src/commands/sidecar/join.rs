@@ -67,13 +67,12 @@ fn check_count(args: &Args, first: u32, present: u32) -> Result<(), Error> {
     )))
 }
 
-/// Takes the lock that the program inherits, and ends the sessions of earlier runs that are dead.
+/// Takes the lock that proves the death of this run, and ends the sessions of earlier runs that are dead.
 pub(super) async fn lock(client: &Client, args: &Args) -> Option<Arc<RunLock>> {
     if args.follow {
         return None;
     }
-    let lock = RunLock::acquire(client, None, &format!("shards-{}", args.network));
-    let lock = lock.and_then(RunLock::shared_with_children)?;
+    let lock = RunLock::acquire(client, None, &format!("shards-{}", args.network))?;
     lock.end_dead_sessions(client).await;
     Some(lock)
 }

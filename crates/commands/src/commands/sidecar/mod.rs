@@ -10,6 +10,7 @@
 //!
 //! The sidecar ends with its program. Restarting both is left to the service manager.
 
+mod former_owners;
 mod join;
 mod links;
 mod program;
@@ -35,6 +36,7 @@ use rustix::process::Signal;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use self::{
+    former_owners::FormerOwners,
     links::Links,
     program::{Activity, Program},
     protocol::{Event, Reply, Request, parse_epoch, partition_id},
@@ -71,6 +73,11 @@ pub(super) async fn run(context: &Context, args: Args) -> Result<ExitCode> {
     let store = Store::new(store.map_err(|it| context.explain(&it))?, args.network.clone());
     let map = (args.map || args.follow).then(|| OwnerMap::open(&client, &args.network, first));
     let mut map = OptionFuture::from(map).await.transpose().map_err(|it| explain(context, it))?;
+    // A shard is split only after its owner has released it.
+    let owns_processes = args.shards.is_none() && !args.follow;
+    let former_owners = owns_processes.then(|| FormerOwners::open(&client, &args.network));
+    let former_owners = OptionFuture::from(former_owners).await.transpose();
+    let former_owners = former_owners.map_err(|error| explain(context, error))?;
 
     let mut stop = StopSignal::install().context("cannot handle signals")?;
     ignore_hangup().context("cannot handle signals")?;
@@ -86,6 +93,7 @@ pub(super) async fn run(context: &Context, args: Args) -> Result<ExitCode> {
         client: &client,
         program,
         map,
+        former_owners,
         store,
         lock,
         joining: None,
@@ -106,6 +114,7 @@ struct Sidecar<'a> {
     client: &'a Client,
     program: Program,
     map: Option<OwnerMap>,
+    former_owners: Option<FormerOwners>,
     store: Store,
     lock: Option<Arc<RunLock>>,
     joining: Option<LocalBoxFuture<'a, Result<Worker, quorate::Error>>>,
@@ -165,6 +174,7 @@ impl Sidecar<'_> {
                 }
                 result = self.store.next(), if takes_results => self.program.send(&result),
                 () = when_some(self.map.as_mut().map(OwnerMap::changed)) => {}
+                () = when_some(self.former_owners.as_mut().map(FormerOwners::changed)) => {}
                 () = when_some(self.links.as_mut().map(Links::changed)) => {}
                 _ = tick.tick() => if let Err(failure) = self.tick() {
                     return Ok(End::Overdue(failure));
@@ -222,10 +232,12 @@ impl Sidecar<'_> {
     /// Sends the program its events. Fails if a `released` is overdue.
     fn reconcile(&mut self) -> Result<(), Failure> {
         match &mut self.worker {
-            Some(worker) => worker.reconcile(&mut self.program).map_err(|(id, epoch)| {
-                let reply = format!("`released` for {id} in epoch {epoch}");
-                overdue(&reply, self.args.handoff_timeout, "--handoff-timeout")
-            })?,
+            Some(worker) => worker
+                .reconcile(&mut self.program, self.former_owners.as_ref())
+                .map_err(|(id, epoch)| {
+                    let reply = format!("`released` for {id} in epoch {epoch}");
+                    overdue(&reply, self.args.handoff_timeout, "--handoff-timeout")
+                })?,
             None => self.program.extend(idle_deadline(self.args.ttl)),
         }
         // Changes of the map and the links are coalesced while the program is behind.

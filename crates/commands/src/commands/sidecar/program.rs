@@ -9,7 +9,7 @@ use quorate_client::{
     internal::when_some,
     sessions::session::{BootClock, Clock as _},
 };
-use quorate_worker::guard::{Guard, Guarded, How, News};
+use quorate_worker::guard::{Daemons, Guard, Guarded, How, News};
 use rustix::process::Signal;
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader},
@@ -58,6 +58,7 @@ impl Program {
             until,
             // The program's warning is `lost`, which it can survive, instead of SIGTERM.
             grace: Duration::ZERO,
+            daemons: Daemons::Stop,
             stdin: stdin.as_fd(),
             stdout: stdout.into(),
         })

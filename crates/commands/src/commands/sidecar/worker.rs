@@ -26,6 +26,7 @@ use quorate_platform::log;
 use tokio::time::{Instant, timeout};
 
 use super::{
+    former_owners::FormerOwners,
     program::Program,
     protocol::{Event, Mode},
 };
@@ -52,6 +53,8 @@ pub(super) struct Worker {
     latest: BTreeMap<PartitionId, (Epoch, Option<f64>)>,
     /// The partitions that the program is asked to save, with the last error, which is empty before the first.
     unsaved: BTreeMap<PartitionId, String>,
+    /// The partitions whose `gained` waits until the former owners of their processes have stopped them.
+    waiting: BTreeMap<PartitionId, OwnedPartition>,
     /// The first state that was discarded unsaved.
     pub(super) loss: Option<String>,
     loads: Loads,
@@ -81,6 +84,7 @@ impl Worker {
             idle_until: idle_deadline(ttl),
             latest: BTreeMap::new(),
             unsaved: BTreeMap::new(),
+            waiting: BTreeMap::new(),
             loss: None,
             log: LogLimit::default(),
         }
@@ -88,11 +92,28 @@ impl Worker {
 
     /// Sends the program its events, and extends its deadline as far as is safe. Fails with a
     /// partition whose `released` is overdue.
-    pub(super) fn reconcile(&mut self, program: &mut Program) -> Result<(), (PartitionId, Epoch)> {
+    pub(super) fn reconcile(
+        &mut self,
+        program: &mut Program,
+        former_owners: Option<&FormerOwners>,
+    ) -> Result<(), (PartitionId, Epoch)> {
+        let may_start =
+            |partition: &OwnedPartition| former_owners.is_none_or(|it| it.have_stopped(partition));
         while let Some(directive) = self.holder.directive() {
             let event = match directive {
                 Directive::Prepare(it) => Some(Event::Prepare(self.mode.incoming(&it))),
                 Directive::Cancel(it) => Some(Event::Cancelled(self.mode.incoming(&it))),
+                Directive::Own(it, _, Step::Load | Step::Resume) if !may_start(&it) => {
+                    self.waiting.insert(it.id().clone(), it);
+                    None
+                }
+                Directive::Own(it, epoch, step) if self.waiting.contains_key(it.id()) => {
+                    self.event_while_waiting(&it, epoch, &step)?
+                }
+                Directive::Continue(it) if self.waiting.contains_key(it.id()) => {
+                    self.waiting.insert(it.id().clone(), it);
+                    None
+                }
                 Directive::Own(it, epoch, step) => self.event(&it, epoch, &step)?,
                 Directive::Suspend => {
                     self.is_suspended = true;
@@ -109,6 +130,14 @@ impl Worker {
             };
             event.iter().for_each(|it| program.send(it));
         }
+        let is_due = |it: &&OwnedPartition| !self.is_suspended && it.may_act() && may_start(it);
+        for partition in self.waiting.values().filter(is_due).cloned().collect::<Vec<_>>() {
+            self.waiting.remove(partition.id());
+            if let Some(gained) = self.event(&partition, partition.epoch(), &Step::Load)? {
+                program.send(&gained);
+            }
+        }
+
         let is_empty = !self.holder.lifecycle.holds_any();
         if self.is_suspended && is_empty && !self.holder.lifecycle.is_suspended() {
             // The session has ended, and the next one starts afresh.
@@ -130,6 +159,31 @@ impl Worker {
             program.extend(self.idle_until);
         }
         Ok(())
+    }
+
+    /// Handles a step that supersedes a `gained` which the program has not been sent.
+    fn event_while_waiting(
+        &mut self,
+        partition: &OwnedPartition,
+        epoch: Epoch,
+        step: &Step,
+    ) -> Result<Option<Event>, (PartitionId, Epoch)> {
+        let id = partition.id();
+        let has_earlier_epoch = self.latest.contains_key(id);
+        if *step == Step::Interrupt && has_earlier_epoch {
+            return Ok(None);
+        }
+        if has_earlier_epoch || matches!(step, Step::Load | Step::Resume) {
+            self.waiting.remove(id);
+            return self.event(partition, epoch, step);
+        }
+
+        // The program must not save what it has never loaded.
+        self.holder.lifecycle.stopped(id, epoch, Instant::now());
+        if self.holder.lifecycle.epoch_of(id).is_none() {
+            self.waiting.remove(id);
+        }
+        Ok(None)
     }
 
     fn event(

@@ -11,7 +11,7 @@ use quorate_core::{
     Pool, PoolUnits, Record, RecordValue as _, Revision, State,
     internal::{
         is_evicted,
-        lease::{ALLOWANCE_MS, is_lease},
+        lease::{ALLOWANCE_MS, awaits_holder},
     },
 };
 use quorate_plan::{
@@ -236,7 +236,7 @@ impl Ledger {
                 self.unused(state, &id, time_ms);
             }
             Some(AllocationState::Revoking { until_ms, .. }) => {
-                let allowance_ms = if is_lease(state, &id) { ALLOWANCE_MS } else { 0 };
+                let allowance_ms = if awaits_holder(state, &id) { ALLOWANCE_MS } else { 0 };
                 self.revoking.insert((until_ms.saturating_add(allowance_ms), id.clone()));
                 self.unused(state, &id, time_ms);
             }
@@ -283,7 +283,7 @@ impl Ledger {
 fn ended(state: &State, id: &AllocationId, why: EndReason) -> Option<GrantEnd> {
     let grant = state.allocation(id)?.grant()?;
     let is_enforced =
-        why == EndReason::GraceOver && is_lease(state, id) && is_evicted(state, grant.session);
+        why == EndReason::GraceOver && awaits_holder(state, id) && is_evicted(state, grant.session);
     (!is_enforced).then(|| GrantEnd { id: id.clone(), epoch: grant.epoch, why })
 }
 
@@ -291,7 +291,7 @@ fn ended(state: &State, id: &AllocationId, why: EndReason) -> Option<GrantEnd> {
 fn can_be_idle(state: &State, id: &AllocationId) -> bool {
     state.allocation(id).is_some_and(|it| match it.state {
         AllocationState::Granted(_) => !it.required,
-        AllocationState::Revoking { .. } => !it.required && !is_lease(state, id),
+        AllocationState::Revoking { .. } => !it.required && !awaits_holder(state, id),
         _ => false,
     })
 }

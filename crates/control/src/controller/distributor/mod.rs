@@ -29,7 +29,7 @@ use std::{collections::BTreeSet, time::Duration};
 use quorate_core::{
     AllocationId, Command, EndReason, Epoch, GrantEnd, Name, PartitionId, Revocation, Settings,
     State,
-    internal::lease::{PoolCommand, is_lease},
+    internal::lease::{PoolCommand, awaits_holder},
 };
 use quorate_plan::{Strategies, internal::PoolDecision};
 use quorate_platform::log;
@@ -98,7 +98,7 @@ impl Controller for Distributor {
         let ends = ledger.due(state, now_ms, batch);
         if !ends.is_empty() {
             let is_overdue =
-                |it: &GrantEnd| it.why == EndReason::GraceOver && is_lease(state, &it.id);
+                |it: &GrantEnd| it.why == EndReason::GraceOver && awaits_holder(state, &it.id);
             let (overdue, ends): (Vec<_>, Vec<_>) = ends.into_iter().partition(is_overdue);
             let evictions = overdue.into_iter().map(|it| enforce(it.id));
             return Ok(evictions.chain((!ends.is_empty()).then(|| end(ends))).collect());
@@ -179,7 +179,7 @@ fn end(ends: Vec<GrantEnd>) -> Action {
 }
 
 fn enforce(id: AllocationId) -> Action {
-    let reason = format!("lease {id} was not released within its grace period");
+    let reason = format!("allocation {id} was not released within its grace period");
     Action {
         command: Command::Pool(PoolCommand::Enforce(id)),
         reason,

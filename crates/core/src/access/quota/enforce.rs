@@ -234,6 +234,7 @@ fn is_subject_to_quotas(command: &Command) -> bool {
         | Command::DefineNetwork(_)
         | Command::OpenSession { .. }
         | Command::OpenSessionOnce { .. }
+        | Command::OpenProtectedSession { .. }
         | Command::RegisterWorker(_)
         | Command::PutPool { .. }
         | Command::RequestAllocation(_)

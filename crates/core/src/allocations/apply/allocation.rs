@@ -4,21 +4,17 @@
 //!            grant               revoke
 //! waiting ------------> granted ---------> revoking
 //!
-//! granted, revoking -- its partition loses its owner ----------------------> waiting
-//! revoking ----------- the grace period ends ------------------------------> waiting
-//! granted ------------ idle -----------------------------------------------> deleted
-//! any state ---------- release, its session ends, its partition is deleted -> deleted
+//! granted, revoking -- its partition loses its owner -----> waiting
+//! any state ---------- release, its session ends ---------> deleted
 //! ```
+//!
+//! No deadline ends the grant of a lease ([`super::grant`]) or of a raw request, because its holder may still be using it. If it
+//! is idle, it is revoked, and a holder that does not let go is evicted. It outlasts its deleted partition until the owner has
+//! released that. Below feature level 13, a raw request waits again after its grace period, and is deleted if it is idle.
 //!
 //! An allocation that a partition requires ([`super::requirement`]) is granted and revoked like any
 //! other, but it cannot be released, and it counts as in use while its partition has an owner, so
-//! it is never idle.
-//!
-//! A revoked allocation returns to waiting and keeps its position among its tenant's requests,
-//! because its holder still wants it. An idle one is deleted, since it would immediately be granted
-//! again.
-//!
-//! A lease ([`super::grant`]) is revoked where another allocation would be deleted, and no deadline ends it.
+//! it is never idle. Unless its worker has made it a lease, it waits again when its grace period ends.
 //!
 //! Invariants: no grant takes a pool above its capacity or a tenant above its limit, regardless
 //! of who proposes it; each grant has a new epoch, the revision of the grant; a grant ends at the
@@ -324,7 +320,12 @@ pub(crate) fn release(
         return Err(Rejection::new(Reason::PreconditionFailed, message));
     }
 
-    revoke_or_remove(draft, id, RevocationCause::Released);
+    // This command is how the holder of a raw request lets go. The holder of a lease ends its session instead.
+    if grant::status(draft, id).is_lease() {
+        revoke_or_remove(draft, id, RevocationCause::Released);
+    } else {
+        remove(draft, id);
+    }
     Ok(Reply::Done)
 }
 
@@ -348,8 +349,8 @@ fn check_epoch(
     Err(Rejection::new(Reason::StaleEpoch, message))
 }
 
-/// Deletes an allocation. A granted lease is only revoked, because its holder may still be using it.
-fn revoke_or_remove(draft: &mut Draft<'_>, id: &AllocationId, cause: RevocationCause) {
+/// Deletes an allocation. A granted lease or raw request is only revoked, because its holder may still be using it.
+pub(crate) fn revoke_or_remove(draft: &mut Draft<'_>, id: &AllocationId, cause: RevocationCause) {
     let is_revoked = grant::revoke(draft, id, cause);
     if !is_revoked {
         remove(draft, id);
@@ -368,7 +369,7 @@ pub(crate) fn revoke(draft: &mut Draft<'_>, revocations: &[Revocation]) -> Reply
         }
 
         begin_revocation(draft, id, &allocation, why.clone());
-        if grant::status(draft, id).is_lease() {
+        if grant::awaits_holder(draft, id) {
             grant::update(draft, id, |status| status.cause = Some(RevocationCause::Preempted));
         }
         changed += 1;
@@ -401,10 +402,12 @@ pub(crate) fn end(draft: &mut Draft<'_>, ends: &[GrantEnd]) -> Reply {
             continue;
         }
 
-        // No deadline ends a lease: its holder may use it for as long as its session is valid.
-        let is_lease = grant::status(draft, id).is_lease();
+        // The holder may use such a grant for as long as its session is valid.
+        let is_awaited = grant::awaits_holder(draft, id);
         match why {
-            EndReason::GraceOver if !is_lease && is_over(draft, &allocation) => requeue(draft, id),
+            EndReason::GraceOver if !is_awaited && is_over(draft, &allocation) => {
+                requeue(draft, id)
+            }
             EndReason::Idle if is_idle(draft, id, &allocation, grant) => {
                 revoke_or_remove(draft, id, RevocationCause::Idle);
             }
@@ -450,10 +453,12 @@ pub(crate) fn ownership_ended(draft: &mut Draft<'_>, partition: &PartitionId) {
     }
 }
 
-/// Deletes the allocations of a deleted partition. A lease stays while its owner may be using it.
+/// Deletes the allocations of a deleted partition. A grant stays while its owner may be using it.
 pub(crate) fn partition_gone(draft: &mut Draft<'_>, partition: &PartitionId) {
     for id in draft.state().allocations_of(partition) {
-        if !grant::status(draft, id).is_lease() {
+        let is_granted =
+            allocation(draft, &Key::allocation(id)).is_some_and(|it| it.grant().is_some());
+        if !(is_granted && grant::awaits_holder(draft, id)) {
             remove(draft, id);
         }
     }

@@ -18,7 +18,7 @@ use crate::{
     allocations::{
         grant::{
             ALLOWANCE_MS, Acquire, AllocationStatus, DEFAULT_TENANT, Job, PoolCommand,
-            RevocationCause, USES_MAX, Use, covers, is_lease, tenant_of,
+            RevocationCause, USES_MAX, Use, covers, is_awaited_raw_request, is_lease, tenant_of,
         },
         pool::{Allocation, AllocationState, Holder, Pool, Preemption, validate_amount},
     },
@@ -176,10 +176,15 @@ fn report(draft: &mut Draft<'_>, session: SessionId, uses: &[Use]) -> Result<Rep
     Ok(Reply::Changed { changed })
 }
 
-/// Asks the holder of a granted lease to let go, for another cause than a preemption. Returns false if it is no lease.
+/// Returns whether no deadline ends the grant of an allocation, including uncommitted changes.
+pub(crate) fn awaits_holder(draft: &Draft<'_>, id: &AllocationId) -> bool {
+    status(draft, id).is_lease() || is_awaited_raw_request(draft.state(), id)
+}
+
+/// Asks the holder of a grant to let go, for another cause than a preemption. Returns false if nothing waits for the holder.
 pub(crate) fn revoke(draft: &mut Draft<'_>, id: &AllocationId, cause: RevocationCause) -> bool {
     let Some(found) = allocation(draft, &Key::allocation(id)) else { return false };
-    if found.grant().is_none() || !status(draft, id).is_lease() {
+    if found.grant().is_none() || !awaits_holder(draft, id) {
         return false;
     }
 
@@ -217,11 +222,11 @@ fn restore(draft: &mut Draft<'_>, id: &AllocationId, epoch: Epoch) -> bool {
     true
 }
 
-/// Evicts the holder of a revoked lease that is overdue. The grant lasts until the session has
+/// Evicts the holder of a revoked grant that is overdue. The grant lasts until the session has
 /// expired, because the holder may use it until then.
 fn enforce(draft: &mut Draft<'_>, id: &AllocationId) -> Result<Reply, Rejection> {
     let state = draft.state();
-    if is_lease(state, id)
+    if awaits_holder(draft, id)
         && let Some(allocation) = state.allocation(id)
         && let AllocationState::Revoking { grant, until_ms, .. } = &allocation.state
         && until_ms.saturating_add(ALLOWANCE_MS) <= state.time_ms()

@@ -52,7 +52,7 @@ pub(crate) fn require(draft: &mut Draft<'_>, partitions: &[PartitionId]) -> Repl
     for id in ordered {
         // One at a time, to stay within the limits of a command. The leader submits the partition again.
         if let Some(forfeited) = state.forfeited_by(id).next() {
-            remove(draft, forfeited);
+            super::allocation::revoke_or_remove(draft, forfeited, RevocationCause::Released);
             changed += 1;
             continue;
         }

@@ -215,6 +215,10 @@ pub(crate) const WITH_SERVING_DRAINS: Level = Level(12);
 
 /// From this level, any change of a partition's processes ends the state that its former owner has kept.
 pub(crate) const WITH_UNOWNED_EPOCHS: Level = Level(13);
+/// From this level, a session can be protected from other clients, and can name the file lock that proves its holder's death.
+pub(crate) const WITH_PROTECTED_SESSIONS: Level = Level(13);
+/// From this level, the grant of a raw request lasts until its holder has let go, like that of a lease.
+pub(crate) const WITH_AWAITED_RAW_GRANTS: Level = Level(13);
 /// From this level, a network's options store the choice to drop what a full dead-letter queue cannot hold.
 pub(crate) const WITH_CHOSEN_DROPS: Level = Level(13);
 /// From this level, the deletion of a range spares the keys of held locks and of existing networks.

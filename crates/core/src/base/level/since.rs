@@ -21,6 +21,7 @@ use crate::{
     connections::connection::{ConnectionAction, ConnectionObservation},
     keys::expiry::ExpiryCommand,
     registry::{plan::Basis, policy::PolicyCommand, status::Report},
+    sessions::apply::eviction::Eviction,
     store::command::{Command, EndReason, Guard, Operation, Precondition, Test, Transaction},
 };
 
@@ -83,7 +84,10 @@ impl Command {
             Self::ReshapeNetwork(_) => WITH_DESCRIPTIONS,
             Self::DefineNetwork(command) => command.options.since().max(WITH_DEFINITIONS),
             Self::SetQuota(command) => command.since(),
-            Self::Evict(_) => WITH_EVICTIONS,
+            Self::Evict(Eviction::Session(_) | Eviction::Worker(_)) => WITH_EVICTIONS,
+            Self::Evict(Eviction::Closed(_)) | Self::OpenProtectedSession { .. } => {
+                super::WITH_PROTECTED_SESSIONS
+            }
             Self::Etcd(_) => WITH_ETCD,
             Self::Policy(command) => command.since(),
             Self::Expiry(ExpiryCommand::Write(it, _)) => it.since().max(WITH_EXPIRY),
@@ -136,6 +140,10 @@ impl PolicyCommand {
             | Self::Enforce(_) => WITH_POLICIES,
             Self::Replicate(_) | Self::Resize(..) => WITH_REPLICAS,
             Self::Admit(_) | Self::Cancel(_) => WITH_GATE,
+            Self::Died(..) => super::WITH_PROTECTED_SESSIONS,
+            Self::Declare(_, abilities) if !abilities.run_lock.is_empty() => {
+                super::WITH_PROTECTED_SESSIONS
+            }
             Self::Declare(_, abilities) if abilities.keeps_state => WITH_BREAKERS,
             Self::Declare(..) | Self::Stop { .. } | Self::Crashed(_) => WITH_REPORTS,
             Self::Report(_, reports) => {

@@ -114,6 +114,7 @@ pub(crate) fn run(draft: &mut Draft<'_>, command: &PolicyCommand) -> Result<Repl
             worker::stop(draft, worker, *session, *warms_up)
         }
         PolicyCommand::Crashed(session) => session::crashed(draft, *session),
+        PolicyCommand::Died(session, lock) => session::died(draft, *session, lock),
         PolicyCommand::Enforce(id) => enforce(draft, id),
     }
 }

@@ -40,8 +40,16 @@ pub(crate) fn declare(
     session: SessionId,
     abilities: &Abilities,
 ) -> Result<Reply, Rejection> {
+    /// Bounds the memory of a session.
+    const RUN_LOCK_BYTES_MAX: usize = 256;
+    if abilities.run_lock.len() > RUN_LOCK_BYTES_MAX {
+        return Err(Rejection::invalid("run_lock", format!("at most {RUN_LOCK_BYTES_MAX} bytes")));
+    }
     session::require(draft, session)?;
     let is_new = draft.remember(&session, |facts| {
+        if !abilities.run_lock.is_empty() {
+            facts.run_lock.clone_from(&abilities.run_lock);
+        }
         facts.loads.is_reported |= abilities.reports_loads;
         facts.keeps_standbys |= abilities.keeps_standbys;
         facts.keeps_state |= abilities.keeps_state;

@@ -108,6 +108,8 @@ pub enum PolicyCommand {
     Settle(Vec<(Name, SessionId)>),
     /// Drains a worker, which keeps each partition until another worker has room for it.
     DrainServing(Name),
+    /// Like `Crashed`, if the session has declared this file lock. The sender has found the lock free.
+    Died(SessionId, String),
 }
 
 /// A step that a partition's policies have made due.

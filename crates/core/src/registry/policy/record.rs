@@ -19,7 +19,8 @@ use crate::{
         key::{ConnectionId, Key, Kind, PartitionId},
         level::{
             WITH_BREAKERS, WITH_GATE, WITH_HEARTBEATS, WITH_KEPT_LINEAGE, WITH_LINKS,
-            WITH_POLICIES, WITH_REPLICAS, WITH_REPORTS, WITH_SERVING_DRAINS, WITH_TEAMS,
+            WITH_POLICIES, WITH_PROTECTED_SESSIONS, WITH_REPLICAS, WITH_REPORTS,
+            WITH_SERVING_DRAINS, WITH_TEAMS,
         },
         name::Name,
     },
@@ -90,6 +91,10 @@ pub struct SessionFacts {
     pub keeps_state: bool,
     /// How its tasks fail.
     pub tasks: Tasks,
+    /// Whether a request to close it evicts it, unless the request says that its holder has stopped.
+    pub is_protected: bool,
+    /// The file lock that its holder has while it lives. Empty if it has declared none.
+    pub run_lock: String,
     /// Whether its worker is drained, and keeps the partitions for which no other has room.
     pub serves_while_drained: bool,
 }
@@ -125,6 +130,8 @@ extensible! {
         27 => state_loss in partition, since WITH_BREAKERS;
         28 => previous_epoch in partition, since WITH_BREAKERS;
         29 => serves_while_drained in session, since WITH_SERVING_DRAINS;
+        30 => is_protected in session, since WITH_PROTECTED_SESSIONS;
+        31 => run_lock in session, since WITH_PROTECTED_SESSIONS;
     }
 }
 

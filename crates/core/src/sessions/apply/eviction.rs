@@ -28,6 +28,8 @@ pub enum Eviction {
     Session(SessionId),
     /// Evicts the session that this worker has when the command is applied.
     Worker(Name),
+    /// Evicts a protected session that another client of its account has asked to close.
+    Closed(SessionId),
 }
 
 /// Returns whether a live session has been evicted. A switch from a rival cluster evicts all that were opened before it.
@@ -40,7 +42,7 @@ pub fn is_evicted(state: &State, id: SessionId) -> bool {
 /// Marks the session, and drains its workers so that they get no new partitions. Idempotent.
 pub(crate) fn evict(draft: &mut Draft<'_>, eviction: &Eviction) -> Result<Reply, Rejection> {
     let id = match eviction {
-        Eviction::Session(id) => *id,
+        Eviction::Session(id) | Eviction::Closed(id) => *id,
         Eviction::Worker(name) => session_of(draft, name)?,
     };
     let session = draft.state().session(id).ok_or_else(|| expired(id))?;

@@ -80,6 +80,16 @@ pub(crate) fn crashed(draft: &mut Draft<'_>, id: SessionId) -> Result<Reply, Rej
     Ok(Reply::Changed { changed: 1 })
 }
 
+/// Ends a session whose holder's file lock is free. A file can name any session, so the session must have named the lock too.
+pub(crate) fn died(draft: &mut Draft<'_>, id: SessionId, lock: &str) -> Result<Reply, Rejection> {
+    require(draft, id)?;
+    if lock.is_empty() || draft.policy(&id).run_lock != lock {
+        let message = format!("session {id} has not declared this file lock");
+        return Err(Rejection::new(Reason::PreconditionFailed, message));
+    }
+    crashed(draft, id)
+}
+
 pub(crate) fn close(draft: &mut Draft<'_>, id: SessionId) -> Result<Reply, Rejection> {
     require(draft, id)?;
     end(draft, id, Ending::Stopped);

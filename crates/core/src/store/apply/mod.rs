@@ -214,7 +214,8 @@ fn run(
     if let Ok(Reply::Evict { id, .. }) = outcome.result {
         exactly_once::drop_large_replies(state, id);
     }
-    if let Command::OpenSessionOnce { provisional, .. } = command
+    if let Command::OpenSessionOnce { provisional, .. }
+    | Command::OpenProtectedSession { provisional: Some(provisional), .. } = command
         && let Ok(Reply::OpenSession { id, .. }) = outcome.result
         && event.is_some()
     {
@@ -267,6 +268,9 @@ fn evaluate(
         }
         Command::OpenSessionOnce { provisional, ttl_ms, label } => {
             provisional::open(&mut draft, *provisional, *ttl_ms, label, origin)?
+        }
+        Command::OpenProtectedSession { provisional, ttl_ms, label } => {
+            crate::sessions::protection::open(&mut draft, *provisional, *ttl_ms, label, origin)?
         }
         Command::CloseSession { id } => session::close(&mut draft, *id)?,
         Command::ExpireSession { id, term } => session::expire(&mut draft, at, *id, *term)?,
@@ -375,6 +379,7 @@ fn is_bounded(command: &Command) -> bool {
                     | PolicyCommand::Report(..)
                     | PolicyCommand::Stop { .. }
                     | PolicyCommand::Crashed(_)
+                    | PolicyCommand::Died(..)
             )
             | Command::Pool(PoolCommand::Report(..) | PoolCommand::Enforce(_))
             | Command::Link(_)

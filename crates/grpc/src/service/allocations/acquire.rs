@@ -143,7 +143,8 @@ impl Stream {
         first: v1::AcquireRequest,
     ) -> Result<(SessionId, AllocationId), Status> {
         let ttl_ms = if first.ttl_ms == 0 { TTL_MS_DEFAULT } else { first.ttl_ms };
-        let reply = self.commit(Command::OpenSession { ttl_ms, label: first.label }).await?.1;
+        let open = self.service.sessions.writer.open_protected(ttl_ms, first.label);
+        let reply = self.commit(open).await?.1;
         let Reply::OpenSession { id: session, .. } = reply else { return Err(wrong_reply(&reply)) };
         (self.unused, self.acknowledged) = (Some(session), 1);
         let command = self.service.lease_command(first.request, session)?;

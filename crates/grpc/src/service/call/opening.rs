@@ -5,7 +5,8 @@
 use std::sync::{Arc, OnceLock};
 
 use axum::http::HeaderMap;
-use quorate_core::{ClusterId, Command, SessionId};
+use quorate_control::coordinator::Coordinator;
+use quorate_core::{ClusterId, Command, SessionId, internal::protected};
 use quorate_proto::{convert::write::required_session, internal::InHeader as _, v1};
 use tonic::{Status, metadata::MetadataMap};
 
@@ -14,6 +15,7 @@ use tonic::{Status, metadata::MetadataMap};
 pub struct Opening {
     cluster: ClusterId,
     command: Command,
+    is_protected: bool,
     pub(super) opened: OnceLock<SessionId>,
 }
 
@@ -30,13 +32,22 @@ impl Opening {
         let command =
             Command::OpenSessionOnce { provisional, ttl_ms: asked.ttl_ms, label: asked.label };
         let cluster = ClusterId(asked.cluster_id);
-        Ok(Some(Arc::new(Self { cluster, command, opened: OnceLock::new() })))
+        Ok(Some(Arc::new(Self {
+            cluster,
+            command,
+            is_protected: asked.protect,
+            opened: OnceLock::new(),
+        })))
     }
 
     /// Returns the command that opens the session. `None` if the client means another cluster, where its write may have been
     /// applied already.
-    pub(crate) fn command_in(&self, cluster: ClusterId) -> Option<Command> {
-        (self.cluster == cluster).then(|| self.command.clone())
+    pub(crate) fn command_in(&self, coordinator: &Coordinator) -> Option<Command> {
+        if self.cluster != coordinator.cluster_id() {
+            return None;
+        }
+        let open = self.command.clone();
+        Some(if self.is_protected { protected(&coordinator.view().state, open) } else { open })
     }
 
     /// Names the session in the headers of the response, if it is open.

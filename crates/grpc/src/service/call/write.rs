@@ -10,6 +10,7 @@ use quorate_core::{
         disk_refusal,
         etcd::{EtcdCommand, Op},
         expiry::transaction_of,
+        protected,
     },
 };
 use quorate_platform::log;
@@ -94,7 +95,8 @@ impl Writer {
         if view.state.level() == Level::NEWEST { Ok(view) } else { self.newest(sender).await }
     }
 
-    async fn newest(&self, sender: &Sender) -> Result<Arc<View>, Status> {
+    /// Returns a linearizable view.
+    pub(crate) async fn newest(&self, sender: &Sender) -> Result<Arc<View>, Status> {
         let deadline = sender.caller.deadline;
         sender.caller.trace.enter(Stage::Quorum);
         let view = Box::pin(self.coordinator.read(Freshness::Linearizable, deadline)).await;
@@ -247,7 +249,12 @@ impl Writer {
 
     /// Returns the command that opens the sender's session, if it has asked for that.
     pub(crate) fn opening(&self, sender: &Sender) -> Option<Command> {
-        sender.caller.opening.as_ref()?.command_in(self.coordinator.cluster_id())
+        sender.caller.opening.as_ref()?.command_in(&self.coordinator)
+    }
+
+    /// Returns the command that opens a session which other clients cannot close.
+    pub(crate) fn open_protected(&self, ttl_ms: u64, label: String) -> Command {
+        protected(&self.coordinator.view().state, Command::OpenSession { ttl_ms, label })
     }
 }
 

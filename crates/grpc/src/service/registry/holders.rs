@@ -38,9 +38,14 @@ impl HolderService for Holders {
         let (request, caller) = self.writer.open(request);
         let mut abilities = Abilities::new(!request.serves_at_once, request.keeps_standbys);
         abilities.keeps_state = request.keeps_state;
-        let command =
-            PolicyCommand::Declare(required_session(request.session, "session")?, abilities);
-        self.commit(Command::Policy(command), request.context, caller).await
+        abilities.run_lock = request.run_lock;
+        let session = required_session(request.session, "session")?;
+        let declare = |abilities| Command::Policy(PolicyCommand::Declare(session, abilities));
+        // During an upgrade, the worker does without its lock, so its session expires if it dies.
+        if self.writer.coordinator().view().state.admits(&declare(abilities.clone())).is_err() {
+            abilities.run_lock.clear();
+        }
+        self.commit(declare(abilities), request.context, caller).await
     }
 
     async fn report(&self, request: Request<v1::ReportPartitionsRequest>) -> Applied {
@@ -73,7 +78,11 @@ impl HolderService for Holders {
 
     async fn crashed(&self, request: Request<v1::CrashedRequest>) -> Applied {
         let (request, caller) = self.writer.open(request);
-        let command = PolicyCommand::Crashed(required_session(request.session, "session")?);
+        let session = required_session(request.session, "session")?;
+        let command = match request.run_lock {
+            lock if lock.is_empty() => PolicyCommand::Crashed(session),
+            lock => PolicyCommand::Died(session, lock),
+        };
         self.commit(Command::Policy(command), request.context, caller).await
     }
 

@@ -6,7 +6,8 @@ use futures::{FutureExt as _, Stream, StreamExt as _, stream::BoxStream};
 use prometheus::IntGauge;
 use quorate_control::coordinator::Coordinator;
 use quorate_core::{
-    Command, Rejection, Reply, Session, SessionId, State, internal::authorize_holdings,
+    Command, Rejection, Reply, Session, SessionId, State,
+    internal::{authorize_holdings, close_or_evict},
 };
 use quorate_proto::{
     ErrorDetails,
@@ -55,10 +56,13 @@ impl SessionService for Sessions {
         request: Request<v1::OpenSessionRequest>,
     ) -> Result<Response<v1::OpenSessionResponse>, Status> {
         let (request, caller) = self.writer.open(request);
-        let v1::OpenSessionRequest { ttl_ms, label, context } = request;
+        let v1::OpenSessionRequest { ttl_ms, label, protect, context } = request;
         let sender = Sender::new(context, &(ttl_ms, &label), caller)?;
-        let command =
-            self.writer.opening(&sender).unwrap_or(Command::OpenSession { ttl_ms, label });
+        let command = match self.writer.opening(&sender) {
+            Some(opening) => opening,
+            None if protect => self.writer.open_protected(ttl_ms, label),
+            None => Command::OpenSession { ttl_ms, label },
+        };
         let (header, reply) = self.writer.commit(command, &sender).await?;
         let Reply::OpenSession { id, ttl_ms } = reply else { return Err(wrong_reply(&reply)) };
         let (header, session) = (Some(header.into()), Some(id.into()));
@@ -86,8 +90,19 @@ impl SessionService for Sessions {
         let (request, caller) = self.writer.open(request);
         let id = required_session(request.session, "session")?;
         let sender = Sender::new(request.context, &id, caller)?;
-        let (header, _) = self.writer.commit(Command::CloseSession { id }, &sender).await?;
-        Ok(Response::new(v1::CloseSessionResponse { header: Some(header.into()) }))
+        let command = if request.holder_stopped {
+            Command::CloseSession { id }
+        } else {
+            let mut view = self.coordinator.view();
+            // This coordinator may not have applied the opening yet.
+            if view.state.session(id).is_none() {
+                view = self.writer.newest(&sender).await?;
+            }
+            close_or_evict(&view.state, id)
+        };
+        let (header, reply) = self.writer.commit(command, &sender).await?;
+        let evicted = matches!(reply, Reply::Evict { .. });
+        Ok(Response::new(v1::CloseSessionResponse { header: Some(header.into()), evicted }))
     }
 
     async fn list(

@@ -123,7 +123,7 @@ impl Heartbeats {
         // A worker's name is ASCII, so any length is a boundary.
         let mut label = format!("worker {}", request.worker);
         label.truncate(LABEL_BYTES_MAX);
-        let open = Command::OpenSession { ttl_ms: request.ttl_ms, label };
+        let open = writer.open_protected(request.ttl_ms, label);
         let (header, reply) = writer.commit(open, sender).await?;
         let Reply::OpenSession { id, .. } = reply else { return Err(wrong_reply(&reply)) };
         Ok(self.respond(request, id, header, Owned::default()))

@@ -28,7 +28,12 @@ impl Rivals {
     pub(crate) fn lease_wait(&self, command: &Command) -> Option<Duration> {
         let lease = Lease::granted_by(command);
         if lease.is_none()
-            && !matches!(command, Command::OpenSession { .. } | Command::OpenSessionOnce { .. })
+            && !matches!(
+                command,
+                Command::OpenSession { .. }
+                    | Command::OpenSessionOnce { .. }
+                    | Command::OpenProtectedSession { .. }
+            )
         {
             return None;
         }
