@@ -34,7 +34,7 @@ pub use crate::{
             STALLED_AFTER, Waited, await_pause, await_switch, is_outdated,
             status as deployment_status, submit, submit_once,
         },
-        left_behind::state_warnings,
+        namesake::other_network,
     },
     error::is_denial,
     keys::export::{Export, ExportEntries, export},

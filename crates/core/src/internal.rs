@@ -203,8 +203,8 @@ pub mod deployment {
     pub use crate::dataflow::deployment::{
         AWAITED_CALLER, DRAIN, DRAINED, Deployment, Found, PendingDefinition, STOP, below,
         callers_prefix, confirmations_prefix, counted_up_to, deploy_prefix, find, has_fired,
-        journal_key, lock_key, orders_prefix, paths_key, pause_key, pending_key, source_id,
-        two_numbers,
+        has_offset, journal_key, lock_key, orders_prefix, paths_key, pause_key, pending_key,
+        source_id, two_numbers,
     };
 }
 

@@ -351,6 +351,13 @@ impl Client {
         self.face.run(py, deploy::apply(self.client.clone(), name(of)?, read, force))
     }
 
+    /// Fails if the file at `path` describes a network that is unrelated to the existing one.
+    fn check_namesake(&self, py: Python<'_>, of: &str, path: &str) -> PyResult<Py<PyAny>> {
+        let read = AppliedNetwork::read(path, true);
+        let read = read.map_err(|trouble| trouble.into_exception(py))?;
+        self.face.run(py, deploy::check_namesake(self.client.clone(), name(of)?, read))
+    }
+
     /// Applies a network unless this version was applied before. Used by `quorate.run`.
     fn apply_once(
         &self,

@@ -3,7 +3,7 @@
 use quorate_client::{
     Client, Response,
     dataflow::definition::{AppliedDefinition, NetworkDefinition},
-    internal::{Waited, await_switch, is_outdated, state_warnings, submit, submit_once},
+    internal::{Waited, await_switch, is_outdated, other_network, submit, submit_once},
 };
 use quorate_core::Name;
 
@@ -16,10 +16,24 @@ pub(crate) async fn apply(
     definition: NetworkDefinition,
     force: bool,
 ) -> Result<AppliedNetwork, CallError> {
-    let before = current(&client, &name).await;
     let mut applied = submit(&client, &name, &definition, force).await?;
-    finish(&client, before, &definition, &mut applied).await?;
+    finish(&client, &definition, &mut applied).await?;
     Ok(AppliedNetwork::new(&applied))
+}
+
+/// Fails if a file that gives the network its name would replace an unrelated network.
+pub(crate) async fn check_namesake(
+    client: Client,
+    name: Name,
+    definition: NetworkDefinition,
+) -> Result<(), CallError> {
+    match other_network(&client, &name, &definition.spec).await? {
+        Some(why) => Err(CallError::new(
+            "Rejected",
+            format!("{why}; pass another `name`, or name=\"{name}\" to replace the network"),
+        )),
+        None => Ok(()),
+    }
 }
 
 /// Applies a definition unless it was applied before. Does not wait for a drain, which may need the
@@ -30,14 +44,13 @@ pub(crate) async fn apply_once(
     definition: NetworkDefinition,
     rollback: bool,
 ) -> Result<(), CallError> {
-    let before = current(&client, &name).await;
     match submit_once(&client, &name, &definition, rollback).await? {
         Some(mut applied) if applied.value.is_pending => drop(tokio::spawn(async move {
-            if let Err(trouble) = finish(&client, before, &definition, &mut applied).await {
+            if let Err(trouble) = finish(&client, &definition, &mut applied).await {
                 tracing::warn!("{}", trouble.message);
             }
         })),
-        Some(mut applied) => finish(&client, before, &definition, &mut applied).await?,
+        Some(mut applied) => finish(&client, &definition, &mut applied).await?,
         None if is_outdated(&client, &name, &definition).await => tracing::warn!(
             "network {name} has been changed since this version of it was applied, and stays as it is; to go back to this \
              version, start once with QUORATE_ROLLBACK=1"
@@ -47,15 +60,8 @@ pub(crate) async fn apply_once(
     Ok(())
 }
 
-/// Reads the current definition, only for warnings. Errors are ignored: the network may not exist
-/// yet, and the apply reports any other error.
-async fn current(client: &Client, name: &Name) -> Option<NetworkDefinition> {
-    Some(client.get_definition(name).await.ok()?.value)
-}
-
 async fn finish(
     client: &Client,
-    before: Option<NetworkDefinition>,
     definition: &NetworkDefinition,
     applied: &mut Response<AppliedDefinition>,
 ) -> Result<(), CallError> {
@@ -74,10 +80,8 @@ async fn finish(
         ),
         _ => {}
     }
-    let mut warnings = Vec::from_iter(applied.value.warning.clone());
-    if let Some(before) = before.filter(|_| !applied.value.is_pending) {
-        warnings.extend(state_warnings(client, &name, &before, definition).await);
+    if let Some(warning) = &applied.value.warning {
+        tracing::warn!("{warning}");
     }
-    warnings.iter().for_each(|text| tracing::warn!("{text}"));
     Ok(())
 }

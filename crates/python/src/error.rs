@@ -107,7 +107,7 @@ impl From<RequestError> for CallError {
             RequestError::Denied(_) => {
                 Self { applied: None, reason: "PERMISSION_DENIED", ..Self::new("Rejected", error) }
             }
-            RequestError::TimedOut(_) => {
+            RequestError::TimedOut(_) | RequestError::OutcomeUnknown => {
                 Self { applied: None, ..Self::new("OutcomeUnknown", error) }
             }
             _ => Self { applied: None, ..Self::new("MessageFailed", error) },

@@ -57,9 +57,20 @@ def test_concurrent_calls_get_their_keys_firings(client):
         assert saved(client, "sessions", "session") == {}
 
 
-def test_applying_a_network_warns_of_state_that_it_leaves_behind(client, caplog):
+def test_applying_a_network_that_strands_state_is_refused_unless_forced(client):
     old, new = (quorate.process(name=name)(lambda message: None) for name in ("old", "new"))
     client.apply_network(quorate.Network("orphans").connect(old))
     client.put("networks/orphans/state/old/k", "1")
-    client.apply_network(quorate.Network("orphans").connect(new))
-    eventually("it is logged", lambda: "process old was removed, and its state stays" in caplog.text)
+    with pytest.raises(quorate.Rejected, match="lacks process old, which has saved state"):
+        client.apply_network(quorate.Network("orphans").connect(new))
+    assert client.apply_network(quorate.Network("orphans").connect(new), force=True).outcome == "updated"
+
+
+def test_a_file_does_not_replace_an_unrelated_network_of_its_name(client, tmp_path):
+    file = tmp_path / "namesake.toml"
+    file.write_text('processes = [{ id = "a", component = "a" }]')
+    client.apply_network(file)
+    file.write_text('processes = [{ id = "b", component = "b" }]')
+    with pytest.raises(quorate.Rejected, match="a network named namesake exists"):
+        client.apply_network(file)
+    assert client.apply_network(file, "namesake").outcome == "updated"

@@ -53,7 +53,7 @@ pub mod internal {
         },
         problems::{ReportedProblem, reported_lag, reported_problems},
         process::{Hosting, start_failure},
-        source::{Lag, Rewind},
+        source::{Lag, OffsetCheck, Rewind},
         suspension::Journal,
     };
 }

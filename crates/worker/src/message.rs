@@ -112,6 +112,10 @@ impl Origin {
 /// The human-readable reason why a message failed.
 pub type Cause = Arc<str>;
 
+/// The cause with which a worker refuses a caller's late redelivery. It is part of the link protocol: callers compare with it.
+pub(crate) const OUTCOME_UNKNOWN: &str = "outcome unknown: the network changed before the message was \
+    acknowledged, so it may have been processed wholly, in part or not at all";
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -34,6 +34,8 @@ impl Client {
     /// If the change affects messages in flight, the cluster first holds the sources and lets those messages finish. The
     /// call waits for that as long as its timeout allows, and then succeeds with [`AppliedDefinition::is_pending`]. The
     /// cluster completes the change without the caller; repeat the call to wait again.
+    ///
+    /// The cluster refuses a change that would strand saved state or a source's offset, such as a new id for a process.
     pub fn apply_definition(
         &self,
         name: &Name,
@@ -72,6 +74,7 @@ pub struct ApplyDefinition {
 
 impl Call<ApplyDefinition> {
     /// Switches without letting the messages in flight finish. They are redelivered, and saved state may count them twice.
+    /// Also switches if that strands saved state or an offset.
     pub fn force(mut self) -> Self {
         self.operation.force = true;
         self

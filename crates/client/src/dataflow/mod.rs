@@ -2,7 +2,7 @@
 
 pub mod definition;
 pub(crate) mod deployment;
-pub(crate) mod left_behind;
+pub(crate) mod namesake;
 pub mod network_file;
 pub mod scale;
 #[doc(hidden)]

@@ -86,6 +86,8 @@ their revisions and versions. It changes nothing in etcd. The file appears under
 only after it was read back and compared with etcd. Then create a cluster from it:
 `quorate snapshot restore FILE --config node1.toml`.
 
+Exit code 1 if etcd changed during the copy. The file then lacks those changes.
+
 Not copied: keys with leases, past revisions, users and roles.
 
 Examples:

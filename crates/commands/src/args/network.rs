@@ -111,7 +111,8 @@ pub(crate) struct NetworkApply {
     /// What is applied.
     #[command(flatten)]
     pub(crate) file: NetworkFile,
-    /// Do not wait for the messages in flight; they are redelivered, and saved state may count them twice
+    /// Apply even if that strands saved state or an offset, and do not wait for the messages in flight: saved
+    /// state may count them twice, unless the network is paused
     #[arg(long)]
     pub(crate) force: bool,
 }
@@ -194,6 +195,9 @@ const APPLY_EXAMPLES: &str = "\
 If the change affects messages in flight, the cluster holds the sources until those messages are
 finished, and then switches. It completes that even if this command is interrupted. To cancel it,
 apply the former file.
+
+Exit code 1 if the change would strand saved state or a source's offset, as a new id for a process
+does; use `network rename` for that. Without --name, also if an unrelated network has the file's name.
 
 The network, its partitions and their connections are created or updated together, at one
 revision. Applying an unchanged file changes nothing. A changed file increases the network's

@@ -18,6 +18,9 @@ pub(crate) struct NetworkReset {
     /// Reset every process
     #[arg(long, conflicts_with = "processes")]
     pub(crate) all: bool,
+    /// Continue if the messages in flight do not finish; they then count in the new state
+    #[arg(long)]
+    pub(crate) force: bool,
     /// Show what would be deleted; changes nothing
     #[arg(long)]
     pub(crate) dry_run: bool,
@@ -39,6 +42,9 @@ pub(crate) struct NetworkRewind {
     /// Also reset these processes, in the same step
     #[arg(long, value_name = "PROCESS", value_parser = values::name, value_delimiter = ',')]
     pub(crate) reset: Vec<Name>,
+    /// Continue if the messages in flight do not finish, and do not check the offset
+    #[arg(long)]
+    pub(crate) force: bool,
     /// Show the current offset and what would change; changes nothing
     #[arg(long)]
     pub(crate) dry_run: bool,
@@ -80,6 +86,7 @@ const REWIND_EXAMPLES: &str = "\
 Replayed messages get new ids, so saved state counts them again. OFFSET is a byte offset at the
 end of a line for a file, 'BYTES NAME' for a directory, a sequence number for a JetStream stream,
 and the offset of a record for your own source. The whole network is suspended meanwhile.
+Exit code 1 if the source refuses the offset.
 
 Examples:
   quorate network rewind words lines

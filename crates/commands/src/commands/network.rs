@@ -9,7 +9,7 @@ use quorate_client::{
         definition::{NetworkDefinition, NetworkOptions, options_key},
         network_file::{self, FileError},
     },
-    internal::{STALLED_AFTER, Waited, await_switch, deployment_status, state_warnings, submit},
+    internal::{STALLED_AFTER, Waited, await_switch, deployment_status, other_network, submit},
 };
 use quorate_core::{
     ApplyOutcome, Name, PartitionId, Record,
@@ -148,11 +148,20 @@ pub(super) fn read_workers(file: &Path) -> Result<Vec<SupposedWorker>> {
 }
 
 async fn apply(context: &Context, args: NetworkFile, force: bool) -> Result<()> {
+    let is_named = args.name.is_some();
     let (name, definition) = read(args)?;
     let client = context.client()?;
-    // Needed only for warnings, so errors are ignored: the network may not exist yet, and the apply
-    // reports any other error.
-    let before = client.get_definition(&name).await;
+    if !is_named && !force {
+        let other = other_network(&client, &name, &definition.spec).await;
+        if let Some(why) = other.map_err(|error| context.explain(&error))? {
+            return Err(Failure::rejected(why)
+                .hint("--name NAME applies the file as a separate network")
+                .hint(format!("--name {name} replaces the existing network"))
+                .into());
+        }
+    }
+
+    // Needed only for notes: the apply reports any error.
     let status = deployment_status(&client, &name).await.ok().flatten().unwrap_or_default();
     let applied = submit(&client, &name, &definition, force).await;
     let mut applied = applied.map_err(|error| context.explain(&error))?;
@@ -161,7 +170,8 @@ async fn apply(context: &Context, args: NetworkFile, force: bool) -> Result<()> 
         output::note(&format!(
             "cancelling the change that has been pending since revision {revision}"
         ));
-    } else if force && applied.value.is_pending {
+    } else if force && applied.value.is_pending && (!status.paused || !status.waits_for.is_empty())
+    {
         output::note(
             "warning: switching without a drain; saved state may count the messages in flight twice",
         );
@@ -172,14 +182,7 @@ async fn apply(context: &Context, args: NetworkFile, force: bool) -> Result<()> 
         output::note(&format!("warning: {warning}"));
     }
 
-    // Skip the state warnings while suspended: they would mislead if the state is half moved.
-    if !state::warn_if_suspended(&client, &name).await
-        && let Ok(before) = before
-    {
-        for text in state_warnings(&client, &name, &before.value, &definition).await {
-            output::note(&format!("warning: {text}"));
-        }
-    }
+    state::warn_if_suspended(&client, &name).await;
     unlimited::warn_of_cluster(context, &definition.spec).await;
     let options_changed = applied.value.options_changed;
     let existed = applied.value.outcome != ApplyOutcome::Created;

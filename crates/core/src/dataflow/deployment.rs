@@ -6,9 +6,12 @@
 //! | `deploy/paths` | saved state, with a caller's messages | nothing. A drained change deletes it, so older deduplication records hold the ids of former paths |
 //! | `deploy/callers/PROCESS/RUN/SHARD` | the process, before it begins a caller's messages | the caller's address. It outlives the worker, so that a drain waits for their redelivery |
 //! | `deploy/receipts/PROCESS/RUN/SHARD` | the process, in place of that | the finished messages whose acknowledgement the caller may have missed |
+//! | `deploy/absent/PROCESS/RUN/SHARD` | the process, when it gives up on a recorded caller | a digest of the paths that its messages took; nothing once it has returned |
 //! | `suspend/lock` | the leader, or a command under its session | [`DRAIN`] or [`STOP`] |
 //! | `suspend/journal` | a command | its unfinished change of saved state |
 //! | `suspend/pause` | an operator, then the leader | anything, then [`DRAINED`]; workers drain while it exists |
+//! | `suspend/offset/SOURCE` | `network rewind`, under its session | an offset that the source is to check when it starts |
+//! | `suspend/verdict/SOURCE` | that source | why it refuses the offset; nothing if it accepts it |
 //! | `suspended/WORKER` | that worker | the revision of the order that it has obeyed, or `draining IN_FLIGHT HANDLED` |
 //! | `sent/SOURCE` | that source | `NUMBER BOUND`: while its stored number is `NUMBER`, it has sent nothing beyond `BOUND` |
 
@@ -203,6 +206,12 @@ pub fn two_numbers(value: &[u8]) -> Option<(u64, u64)> {
     let mut parts = value.split(|byte| *byte == b' ');
     let mut number = || str::from_utf8(parts.next()?).ok()?.parse().ok();
     Some((number()?, number()?))
+}
+
+/// Returns whether an entry in `position/` has an offset after its two numbers.
+#[must_use]
+pub fn has_offset(position: &[u8]) -> bool {
+    position.splitn(3, |byte| *byte == b' ').nth(2).is_some_and(|offset| !offset.is_empty())
 }
 
 /// Returns whether an entry in `timers/` holds the unacknowledged outputs of a fired timer.

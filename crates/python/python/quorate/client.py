@@ -463,12 +463,18 @@ class Client:
 
         If the change affects messages in flight, it waits for as long as they keep finishing. If they stall, it logs why and
         returns with `is_pending`; the cluster goes on waiting. `force` does not wait for them, and state may count them twice.
+
+        Unless `force` is set, raises `Rejected` if the change would strand saved state or a source's offset, or if a file
+        without a `name` would replace an unrelated network.
         """
         if isinstance(network, Network):
             name, text, is_path = name or network.name, network.to_toml(), False
         else:
             text, is_path = os.fspath(network), True
-            name = name or pathlib.Path(text).stem
+            if not name:
+                name = pathlib.Path(text).stem
+                if not force:
+                    await self.native.check_namesake(name, text)
         applied: AppliedNetwork = await self.native.apply_network(name, text, is_path, force)
         return applied
 

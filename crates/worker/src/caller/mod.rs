@@ -35,7 +35,7 @@ use crate::{
     },
     host::{LinkHealth, Peers},
     link::Identity,
-    message::{Cause, Message, MessageId, Origin},
+    message::{Cause, Message, MessageId, OUTCOME_UNKNOWN, Origin},
     shared_flow::SharedFlow,
 };
 
@@ -102,6 +102,16 @@ pub enum RequestError {
     /// The caller lacks a permission or a credential. A message that was already in flight may have been handled.
     #[error("{0}")]
     Denied(Cause),
+    /// The message's worker was lost, and the network changed before this caller reconnected. The message may have been
+    /// processed, wholly or in part. It is not in the dead-letter queue.
+    #[error("{}", OUTCOME_UNKNOWN)]
+    OutcomeUnknown,
+}
+
+impl RequestError {
+    fn of_failure(why: Cause) -> Self {
+        if &*why == OUTCOME_UNKNOWN { Self::OutcomeUnknown } else { Self::Failed(why) }
+    }
 }
 
 /// A producer that submits messages to one process of a network, and redelivers them after a worker
@@ -127,7 +137,7 @@ impl Sending {
     /// Waits until the message and all its downstream messages are processed.
     ///
     /// # Errors
-    /// [`RequestError::Failed`] with the first reason, or [`RequestError::Denied`].
+    /// [`RequestError::Failed`] with the first reason, [`RequestError::Denied`] or [`RequestError::OutcomeUnknown`].
     pub async fn finished(self) -> Result<(), RequestError> {
         match self.finished.await {
             Ok(None) => Ok(()),
@@ -140,7 +150,7 @@ impl Sending {
     /// response, if any. Cancel safe: may be called again until it has returned.
     ///
     /// # Errors
-    /// [`RequestError::Failed`] with the first reason, or [`RequestError::Denied`].
+    /// [`RequestError::Failed`] with the first reason, [`RequestError::Denied`] or [`RequestError::OutcomeUnknown`].
     pub async fn ended(&mut self) -> Result<Option<Bytes>, RequestError> {
         match (&mut self.finished).await {
             Ok(None) => Ok(self.answered.try_recv().ok()),
@@ -432,7 +442,7 @@ impl CallerTask {
             RootEvent::Finished(failure) => {
                 self.done.insert(number);
                 if let Some(waiter) = self.waiters.remove(&number) {
-                    waiter.finish(failure.map(RequestError::Failed));
+                    waiter.finish(failure.map(RequestError::of_failure));
                 }
             }
         }

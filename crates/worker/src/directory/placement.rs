@@ -43,8 +43,6 @@ pub(crate) struct Placement {
     pub(crate) downstream: Downstream,
     /// Whether a full dead-letter queue applies backpressure.
     pub(crate) blocks_on_overflow: bool,
-    /// Whether the network has saved state downstream of a batch, whose outputs do not show which submission they came from.
-    pub(crate) counts_batches: bool,
 }
 
 /// The message properties that downstream processes depend on.
@@ -61,7 +59,6 @@ pub(crate) struct Placements {
     batching: BTreeSet<Name>,
     before_id_users: BTreeSet<Name>,
     before_key_users: BTreeSet<Name>,
-    counts_batches: bool,
 }
 
 impl Directory {
@@ -127,9 +124,7 @@ impl Directory {
                     .then_some(id),
             );
         }
-        let before_state = view.upstream(all.stateful.iter().collect());
         Placements {
-            counts_batches: !before_state.is_disjoint(&all.batching),
             before_id_users: view.upstream(id_users),
             before_key_users: view.upstream(key_users),
             ..all
@@ -162,8 +157,7 @@ impl Directory {
         });
         let rules = RoutingRules { keeps_state: all.stateful.contains(process), reroutes };
         let instances = wiring.instances;
-        let counts_batches = all.counts_batches;
-        (Placement { instances, role, downstream, blocks_on_overflow, counts_batches }, rules)
+        (Placement { instances, role, downstream, blocks_on_overflow }, rules)
     }
 }
 

@@ -13,7 +13,7 @@ use super::{
     inlet::{Inlet, ReturnRoute},
     process_mut,
 };
-use crate::message::{Message, MessageId};
+use crate::message::{Message, MessageId, OUTCOME_UNKNOWN};
 
 /// Identifies a caller's message by its origin's number and its id. Unlike an edge's sequence
 /// number, this survives a reshard.
@@ -63,6 +63,8 @@ pub(super) struct CallerEdge {
     pub(super) unconfirmed: VecDeque<(u64, Submission)>,
     /// What earlier runs of the process have finished.
     earlier: Receipts,
+    /// Messages up to this sequence number are refused: an earlier run may have begun them on other paths.
+    refused_to: u64,
 }
 
 impl Recording {
@@ -87,8 +89,14 @@ impl CallerEdge {
         }
     }
 
+    /// Returns the results of a message that must not be handled.
+    pub(super) fn take_results(&mut self, number: u64, message: &Message) -> Option<Vec<Note>> {
+        let refusal = || vec![Note::Failed(OUTCOME_UNKNOWN.into())];
+        self.take_receipt(message).or_else(|| (number <= self.refused_to).then(refusal))
+    }
+
     /// Returns the results of a message that an earlier run has finished.
-    pub(super) fn take_receipt(&mut self, message: &Message) -> Option<Vec<Note>> {
+    fn take_receipt(&mut self, message: &Message) -> Option<Vec<Note>> {
         if self.earlier.is_empty() {
             return None;
         }
@@ -142,6 +150,20 @@ impl Flow {
         }
         self.begin_held(index);
         self.run_steps();
+    }
+
+    /// Refuses the messages that a caller retained when it connected. Call it before [`Flow::set_recorded`].
+    pub(crate) fn refuse_redelivery(&mut self, id: ProcessId, run: RunId) {
+        let Some(index) = self.inlet_of_caller(id, run) else { return };
+        let received = self.inlets[index].received();
+        if let Some(caller) = &mut self.inlets[index].caller {
+            caller.refused_to = caller.retained_to.unwrap_or(received);
+        }
+    }
+
+    /// Returns the finished messages whose acknowledgement a caller may have missed so far.
+    pub(crate) fn receipts(&mut self, id: ProcessId, run: RunId) -> Receipts {
+        self.inlet_of_caller(id, run).map(|index| self.inlets[index].receipts()).unwrap_or_default()
     }
 
     /// Ends a caller's need for a record, if it is disconnected or held and nothing that it sent is

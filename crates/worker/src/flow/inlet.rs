@@ -186,9 +186,10 @@ impl Inlet {
         receipts
     }
 
-    /// Finishes a message that an earlier run has a receipt for. Returns whether there was one.
+    /// Finishes a message that an earlier run has a receipt for, or that is refused. Returns whether it did.
     pub(super) fn finish_by_receipt(&mut self, number: u64, message: &Message) -> bool {
-        let Some(notes) = self.caller.as_mut().and_then(|caller| caller.take_receipt(message))
+        let Some(notes) =
+            self.caller.as_mut().and_then(|caller| caller.take_results(number, message))
         else {
             return false;
         };

@@ -291,3 +291,21 @@ fn a_receipt_acknowledges_what_an_earlier_run_has_finished() {
     let events = edge.sender.0.root_events(edge.sender.1);
     assert_eq!(events, [(1, RootEvent::Answered("yes".into())), (1, RootEvent::Finished(None))]);
 }
+
+#[test]
+fn a_refused_redelivery_fails_beyond_the_window_and_spares_later_messages() {
+    // The window admits ten.
+    let mut edge = caller_with_messages(11);
+    let (flow, sink, _) = &mut edge.receiver;
+    flow.refuse_redelivery(*sink, CALLER);
+    flow.set_recorded(*sink, CALLER, Receipts::new());
+    while edge.exchange() {}
+    let refusal = RootEvent::Finished(Some(crate::message::OUTCOME_UNKNOWN.into()));
+    let events = edge.sender.0.root_events(edge.sender.1);
+    assert_eq!(events, Vec::from_iter((1..=11).map(|number| (number, refusal.clone()))));
+
+    let message = Message { origin: Origin::of_caller(CALLER.0, 12, 11), ..message(12) };
+    edge.sender.0.hand_in(edge.sender.1, vec![Outgoing { port: "out".into(), message }]);
+    while edge.exchange() {}
+    assert_eq!(edge.receiver.0.begin(edge.receiver.1, 0, 99).len(), 1);
+}

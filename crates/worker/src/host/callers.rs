@@ -15,8 +15,8 @@
 //! A *receipt*, `deploy/receipts/PROCESS/RUN/SHARD`, lists the finished messages whose acknowledgement
 //! the caller may have missed. A later run acknowledges them again, whatever its paths are.
 //!
-//! A dead caller cannot be told from a frozen one, so it is awaited for [`AWAIT_MAX`] only. If it
-//! returns after a change all the same, saved state recognizes its messages (`state::former_paths`).
+//! A dead caller cannot be told from a frozen one, so it is awaited for [`AWAIT_MAX`] only, and then
+//! leaves an [absence](absences). If it returns after a change, what it resends is refused with "outcome unknown".
 
 use std::{collections::BTreeMap, future::poll_fn, time::Duration};
 
@@ -37,7 +37,10 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::receipts;
+use super::{
+    absences::{self, Absence},
+    receipts,
+};
 use crate::{
     flow::{CallerState, ProcessId, ProcessName, Receipts, Redelivery, RunId},
     shared_flow::SharedFlow,
@@ -69,6 +72,8 @@ struct Record {
     inherited: Vec<String>,
     /// Whether the caller has yet to redeliver what an earlier run may have begun.
     is_awaited: bool,
+    /// Whether the caller has an absence, which ends with its redelivery.
+    is_returning: bool,
 }
 
 impl Callers {
@@ -143,13 +148,21 @@ impl Recorder {
     async fn reconcile(&mut self) {
         let callers = self.flow.with(|flow| flow.callers(self.process));
         let callers: BTreeMap<_, _> = callers.iter().map(|caller| (caller.run, caller)).collect();
-        self.update_awaited(&callers);
+        let given_up = self.update_awaited(&callers);
+        join_all(given_up.into_iter().map(|run| self.begin_absence(run))).await;
+        for caller in callers.values().filter(|caller| caller.redelivery == Redelivery::Finished) {
+            if let Some(record) = self.records.get_mut(&caller.run)
+                && std::mem::take(&mut record.is_returning)
+            {
+                self.end_absence(caller.run).await;
+            }
+        }
 
         let new: Vec<_> = callers.into_values().filter(|caller| caller.needs_record).collect();
-        for caller in &new {
-            self.records.entry(caller.run).or_default();
+        let absences = join_all(new.iter().map(|caller| self.record(caller))).await;
+        for (caller, absence) in new.into_iter().zip(absences) {
+            self.records.entry(caller.run).or_default().is_returning = absence != Absence::None;
         }
-        join_all(new.into_iter().map(|caller| self.record(caller))).await;
 
         let mut released = Vec::new();
         for (run, record) in std::mem::take(&mut self.records) {
@@ -167,7 +180,9 @@ impl Recorder {
     }
 
     /// Ends the wait for callers that have redelivered or are out of time, and reports one that is missing.
-    fn update_awaited(&mut self, callers: &BTreeMap<RunId, &CallerState>) {
+    /// Returns those that are out of time.
+    fn update_awaited(&mut self, callers: &BTreeMap<RunId, &CallerState>) -> Vec<RunId> {
+        let mut given_up = Vec::new();
         let mut missing = None;
         for (run, record) in self.records.iter_mut().filter(|(_, record)| record.is_awaited) {
             let caller = callers.get(run);
@@ -187,21 +202,48 @@ impl Recorder {
             } else {
                 let ProcessName { network, process } = &self.store.name;
                 tracing::warn!(%network, %process, "{caller} has not reconnected, and is presumed dead");
+                given_up.push(*run);
                 record.is_awaited = false;
             }
         }
         self.store.problems.set_status(AWAITED_CALLER, missing);
+        given_up
+    }
+
+    async fn begin_absence(&self, run: RunId) {
+        // An absence that has not ended names the older paths.
+        if absences::read(&self.store, run).await != Absence::None {
+            return;
+        }
+        let paths = absences::current_paths(&self.store).await;
+        let put = |transaction| absences::put(transaction, &self.store, run, &paths);
+        if let Err(error) = self.store.try_write("the absence of a caller", put).await {
+            self.warn(&error, "an absent caller is not recorded: only saved state can refuse it");
+        }
+    }
+
+    /// The receipt repeats the refusals, in case the caller has missed them.
+    async fn end_absence(&self, run: RunId) {
+        let finished = self.flow.with(|flow| flow.receipts(self.process, run));
+        let end = |transaction| {
+            let transaction = absences::put(transaction, &self.store, run, "");
+            receipts::put(transaction, &self.store, run, &finished)
+        };
+        if let Err(error) = self.store.try_write("the return of a caller", end).await {
+            self.warn(&error, "a caller stays absent: its next redelivery may be refused");
+        }
     }
 
     /// Writes a caller's record, and then lets its messages begin.
-    async fn record(&self, caller: &CallerState) {
+    async fn record(&self, caller: &CallerState) -> Absence {
         let key = self.key(caller.run);
         let put = |transaction: TransactionBuilder| {
             transaction.put(&key, Bytes::copy_from_slice(caller.address.as_bytes()))
         };
-        let (written, earlier) = tokio::join!(
+        let (written, earlier, absence) = tokio::join!(
             self.store.try_write("the record of a caller", put),
             receipts::read(&self.store, caller.run),
+            absences::read(&self.store, caller.run),
         );
         if let Err(error) = written {
             self.warn(
@@ -209,7 +251,13 @@ impl Recorder {
                 "a caller is not recorded: no drain waits for it if this worker is lost",
             );
         }
-        self.flow.with(|flow| flow.set_recorded(self.process, caller.run, earlier));
+        self.flow.with(|flow| {
+            if absence == Absence::OnFormerPaths {
+                flow.refuse_redelivery(self.process, caller.run);
+            }
+            flow.set_recorded(self.process, caller.run, earlier);
+        });
+        absence
     }
 
     /// Replaces a caller's record with its receipt.

@@ -9,6 +9,7 @@
 //! An [`Incarnation`] is the worker under one session. When the session is lost, all its processes
 //! stop, and the next incarnation starts empty.
 
+mod absences;
 mod callers;
 mod cpu_time;
 mod drain;

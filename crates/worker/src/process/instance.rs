@@ -229,7 +229,7 @@ impl Instance {
                 state.as_ref().map(|it| it.read(&work.message)).unwrap_or_default();
             if matches!(counted, Some(Counted::OnFormerPath)) {
                 // Not a dead letter, whose retry would count again.
-                let why = "the network changed before this message was acknowledged; saved state has already counted it, wholly or in part";
+                let why = crate::message::OUTCOME_UNKNOWN;
                 return flow.with(|flow| flow.handled(*process, work.ticket, Err(why.into())));
             }
             match self.attempt(&work.message, counted, value).await {

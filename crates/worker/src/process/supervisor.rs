@@ -76,9 +76,6 @@ pub(crate) async fn supervise(mut options: InstanceOptions) {
 async fn load(options: &mut InstanceOptions) {
     if options.maker.keeps_state {
         let state = SavedState::load(&options.store, options.state_ttl).await;
-        if options.placement.borrow().counts_batches {
-            state.match_no_former_message();
-        }
         options.state = Some(Arc::new(state));
     } else if options.state_ttl.is_some() {
         let ProcessName { network, process } = &options.context.name;

@@ -7,6 +7,7 @@
 
 mod key_field;
 mod lag;
+mod offset_check;
 mod position;
 mod replay;
 mod rewind;
@@ -29,7 +30,7 @@ pub(crate) use self::{
     key_field::KeyField,
     run::{SourceOptions, run},
 };
-pub use self::{lag::Lag, rewind::Rewind};
+pub use self::{lag::Lag, offset_check::OffsetCheck, rewind::Rewind};
 use crate::{
     message::Cause,
     process::{Failure, ProcessContext},

@@ -39,7 +39,7 @@ impl StoredPosition {
         let Some(text) = store.get("position").await else { return Ok(None) };
         let (number, takeovers, position) = parse(&text).ok_or_else(|| {
             format!(
-                "its offset {} is corrupt; `quorate network rewind {} {}` starts over",
+                "its offset {} is corrupt; `quorate network rewind {} {} --force` starts over",
                 store.key("position"),
                 store.name.network,
                 store.name.process

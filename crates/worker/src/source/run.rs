@@ -152,6 +152,7 @@ pub(crate) async fn run(options: SourceOptions) {
 
 impl Running {
     async fn run(&mut self) {
+        super::offset_check::respond(&self.options).await;
         self.take_over().await;
         self.options.context.startup.loaded();
         let (mut backoff, mut stop) = (Backoff::up_to(RETRY_MAX), self.options.stop.clone());

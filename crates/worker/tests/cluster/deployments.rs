@@ -8,7 +8,7 @@ use quorate_client::{
     internal::{Waited, await_pause, deployment_status, submit_once},
 };
 use quorate_testkit::internal::{soon, until};
-use quorate_worker::{Caller, CallerOptions, Sending};
+use quorate_worker::{Caller, CallerOptions, RequestError, Sending};
 use tokio::{runtime::Runtime, task::block_in_place};
 
 use crate::{LOOPBACK, name, rig::Rig};
@@ -114,22 +114,40 @@ async fn a_caller_redelivers_under_the_old_definition_after_a_kill() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
-async fn a_caller_that_cannot_reach_the_new_worker_does_not_block_a_deployment() {
+async fn a_caller_that_a_deployment_gave_up_on_gets_outcome_unknown_for_its_resend() {
     let mut rig = Rig::start().await;
     rig.set_down(true);
     rig.apply("", &["pass1", "count", "sink"]).await;
     let caller = rig.caller("pass1").await;
-    let _sent = caller.send("k", "0").await.unwrap();
+    let counted = caller.send("k", "0").await.unwrap();
     rig.reaches("state/", 1).await;
     rig.cluster.kill("w1").await;
     rig.submit(&["pass1", "pass2", "count", "sink"]).await;
     waits_for(&rig, "process pass1 left unfinished").await;
 
+    // No saved state knows this one, so only its first process can refuse it.
+    let uncounted = caller.send("k", "1").await.unwrap();
     let silent = std::net::TcpListener::bind(LOOPBACK).unwrap();
     rig.cluster.address = Some(silent.local_addr().unwrap().to_string());
     rig.worker("w2");
     rig.deployed().await;
     assert_eq!((processes(&rig).await, rig.sum("state/").await), (4, 1));
+
+    rig.cluster.stop("w2").await;
+    rig.cluster.address = None;
+    rig.set_down(false);
+    rig.worker("w3");
+    for sent in [counted, uncounted] {
+        assert_eq!(soon("the refusal", sent.finished()).await, Err(RequestError::OutcomeUnknown));
+    }
+    until("the absence ends", async || {
+        let absences = rig.cluster.client.range(entries("networks/net/deploy/absent/"));
+        let found = absences.all().await.unwrap().value;
+        matches!(&found[0].1.value, quorate_core::Record::Entry(entry) if entry.value.is_empty())
+    })
+    .await;
+    caller.send("k", "2").await.unwrap().finished().await.unwrap();
+    assert_eq!((rig.sum("state/").await, rig.distinct_ids(), rig.letters().await.len()), (2, 1, 0));
     rig.cluster.end().await;
 }
 
@@ -218,10 +236,10 @@ async fn a_frozen_caller_gets_the_results_that_it_missed_before_a_change() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
-async fn a_caller_that_returns_after_a_drain_gave_up_is_counted_once_and_reaches_the_sink() {
+async fn saved_state_refuses_a_late_caller_that_has_no_absence() {
     let (mut rig, frozen) = Frozen::with_backlog(&["pass1", "count", "sink"]).await;
     rig.cluster.kill("w1").await;
-    // What the next owner does after 30 s.
+    // What a next owner of release 0.6 does after 30 s.
     rig.cluster.client.delete(entries("networks/net/deploy/callers/")).await.unwrap();
     rig.set_down(false);
     rig.worker("w2");
@@ -231,24 +249,11 @@ async fn a_caller_that_returns_after_a_drain_gave_up_is_counted_once_and_reaches
     rig.cluster.stop("w2").await;
     rig.worker("w3");
 
-    assert_eq!(frozen.thaw(), 0);
-    assert_eq!((rig.sum("state/").await, rig.distinct_ids()), (52, 52));
-    rig.cluster.end().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow"]
-async fn a_late_caller_fails_rather_than_counts_twice_after_a_batch() {
-    let (mut rig, frozen) =
-        Frozen::with_backlog(&["pass1", "count1", "batch", "count2", "sink"]).await;
-    rig.cluster.kill("w1").await;
-    rig.cluster.client.delete(entries("networks/net/deploy/callers/")).await.unwrap();
-    rig.set_down(false);
-    rig.worker("w2");
-    rig.apply("", &["pass1", "pass2", "count1", "batch", "count2", "sink"]).await;
-
     assert_eq!(frozen.thaw(), 50);
-    assert_eq!((rig.sum("state/").await, rig.letters().await.len()), (102, 0));
+    assert_eq!(
+        (rig.sum("state/").await, rig.distinct_ids(), rig.letters().await.len()),
+        (52, 2, 0)
+    );
     rig.cluster.end().await;
 }
 

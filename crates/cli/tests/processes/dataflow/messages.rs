@@ -74,16 +74,16 @@ fn dead_letters_survive_a_failed_retry_and_a_rename() {
     chain.0.run_with(&["network", "send", "n", "tally"], b"1\n2\n3\n4\n5\n6\n").text(1);
     top_shows(&chain, "out of stock");
     let retry = ["network", "failed", "n", "--retry"];
-    assert_eq!(chain.0.json(&retry), [json!({"messages": 6, "failed_again": 6, "skipped": 0})]);
+    let retried = chain.0.run(&[&retry[..], &["--output", "json"]].concat());
+    let row: serde_json::Value = serde_json::from_str(retried.text(1)).unwrap();
+    assert_eq!(row, json!({"messages": 6, "failed_again": 6, "skipped": 0}));
     fs::remove_file(chain.0.dir().join("broken")).unwrap();
 
     chain.write("n.toml", "[[processes]]\nid = 'sum'\ncomponent = 'tally'\n");
-    let applied =
-        chain.0.run(&["network", "apply", chain.0.dir().join("n.toml").to_str().unwrap()]);
-    assert!(
-        applied.stderr.contains("process tally was removed, and its state stays"),
-        "{applied:?}"
-    );
+    let file = chain.0.dir().join("n.toml");
+    let apply = ["network", "apply", file.to_str().unwrap()];
+    chain.0.run(&apply).fails(1, &["lacks process tally", "network rename n tally NEW"]);
+    chain.0.run(&[&apply[..], &["--force"]].concat()).text(0);
     assert!(chain.0.run(&retry).stderr.contains("--to NEW"));
     chain.0.run(&[&retry[..], &["--process", "tally", "--to", "sum"]].concat()).text(0);
     assert_eq!(state(&chain, "sum/"), "123456");

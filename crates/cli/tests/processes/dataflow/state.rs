@@ -91,6 +91,12 @@ fn a_running_source_is_rewound_and_a_running_process_is_reset() {
     await_state(cluster, "tally", "abcabcc");
     run(cluster, "network rewind n input --to 2 --reset tally").text(0);
     await_state(cluster, "tally", "bc");
+    // Not a number, inside a line, and beyond the end.
+    for offset in ["x", "3", "99"] {
+        let refused = run(cluster, &format!("network rewind n input --to {offset} --reset tally"));
+        assert!(refused.code == Some(1) && refused.stderr.contains("cannot resume"), "{refused:?}");
+    }
+    assert_eq!(entries(cluster, "state/tally/")[""], "bc");
 
     assert_eq!(row(cluster, "network reset n tally --dry-run")["areas"]["state"], 1);
     await_state(cluster, "tally", "bc");
@@ -136,8 +142,11 @@ fn a_rename_keeps_state_offset_and_the_order_of_dead_letters() {
     let left = stored_keys(cluster);
     assert!(!left.iter().any(|it| it.contains("/tally") || it.contains("/input")), "{left:?}");
 
-    // The old file is applied again, so the old ids start from zero.
-    run(cluster, &format!("network apply {}", cluster.dir().join("n.toml").display())).text(0);
+    // With the old file, the old ids start from zero.
+    let apply = format!("network apply {}", cluster.dir().join("n.toml").display());
+    run(cluster, &apply).fails(1, &["a network named n exists", "--name n replaces"]);
+    run(cluster, &format!("{apply} --name n")).fails(1, &["lacks process lines2", "offset"]);
+    run(cluster, &format!("{apply} --force")).text(0);
     await_state(cluster, "tally", "abcd");
     run(cluster, "network rename n sum tally").fails(1, &["already stored", "--replace"]);
     assert_eq!(row(cluster, "network rename n sum tally --replace")["definition_changed"], false);
@@ -216,7 +225,7 @@ fn counts_are_exact_after_a_reset_and_a_rename_with_messages_in_flight_on_two_wo
 
 #[test]
 #[ignore = "slow"]
-fn a_rename_waits_for_the_messages_of_timers_and_callers() {
+fn a_rename_and_a_reset_wait_for_the_messages_of_timers_and_callers() {
     const COMPONENTS: &str = r#"
 [alarm]
 state = true
@@ -259,7 +268,7 @@ done''']
     std::thread::scope(|scope| {
         scope.spawn(|| crate::harness::run(endpoints, &send, b"y\n").text(0).len());
         await_state(cluster, "count", "xx");
-        let refused = run(cluster, "network rename n count sum");
+        let refused = run(cluster, "network reset n count");
         chain.write("open", "");
         assert!(is_refused(refused));
     });

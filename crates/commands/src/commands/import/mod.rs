@@ -58,7 +58,8 @@ pub(super) async fn run(context: &Context, command: ImportCommand) -> Result<()>
     };
     let report = create_atomically(&file, force, write).await?;
     report.warnings().iter().for_each(|warning| output::note(&format!("warning: {warning}")));
-    context.output.lines(&report.text(), &report)
+    context.output.lines(&report.text(), &report)?;
+    Ok(report.check_complete()?)
 }
 
 /// The first pass: reads etcd's keys at `head` into a state.

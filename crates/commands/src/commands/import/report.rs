@@ -12,7 +12,7 @@ use quorate_storage::Backup;
 use serde::Serialize;
 
 use super::source::Head;
-use crate::output::text::count;
+use crate::{failure::Failure, output::text::count};
 
 /// The result of an import.
 #[derive(Debug, Default, Serialize)]
@@ -65,18 +65,38 @@ impl Report {
     pub(super) fn text(&self) -> String {
         let Self { file, bytes, revision, .. } = self;
         let (keys, quota_mib) = (count(self.keys, "key"), self.quota_bytes.div_ceil(1 << 20));
-        format!(
+        let summary = format!(
             "copied and verified {keys} at revision {revision} to {file}: {bytes} bytes\n\
              left out: {} with a lease\n\
-             the keys take {quota_mib} MiB of the store's quota\n\
+             the keys take {quota_mib} MiB of the store's quota",
+            count(self.leased_keys, "key"),
+        );
+        if self.check_complete().is_err() {
+            return summary;
+        }
+        format!(
+            "{summary}\n\
              create the cluster from it, with listen.etcd = true in each coordinator's configuration:\n  \
              quorate snapshot restore {} --config node1.toml --config node2.toml --config node3.toml",
-            count(self.leased_keys, "key"),
             shell_word(file),
         )
     }
 
-    /// Returns the warnings that may need action, the most important last.
+    /// Fails if etcd has changes that the copy lacks.
+    pub(super) fn check_complete(&self) -> Result<(), Failure> {
+        let Self { revision, latest_revision, .. } = self;
+        if latest_revision == revision {
+            return Ok(());
+        }
+        let message = format!(
+            "etcd changed during the copy, from revision {revision} to {latest_revision}, and the \
+             file lacks these changes"
+        );
+        Err(Failure::rejected(message)
+            .hint("stop all writers, let their leases expire, and import again with --force"))
+    }
+
+    /// Returns the warnings that may need action.
     pub(super) fn warnings(&self) -> Vec<String> {
         let about_keys = [
             (
@@ -96,17 +116,7 @@ impl Report {
             ),
         ];
         let found = about_keys.into_iter().filter(|(keys, _)| *keys > 0);
-        let mut warnings: Vec<_> =
-            found.map(|(keys, what)| format!("copied {} {what}", count(keys, "key"))).collect();
-        let Self { revision, latest_revision, .. } = self;
-        if latest_revision != revision {
-            warnings.push(format!(
-                "etcd changed during the copy, from revision {revision} to {latest_revision}, and \
-                 the file LACKS these changes. Before you switch, stop all writers, let their \
-                 leases expire, and import again with --force"
-            ));
-        }
-        warnings
+        found.map(|(keys, what)| format!("copied {} {what}", count(keys, "key"))).collect()
     }
 }
 
@@ -123,10 +133,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_revision_that_moved_is_a_warning() {
+    fn a_revision_that_moved_fails_the_import() {
         let report = |latest_revision| Report { revision: 7, latest_revision, ..Report::default() };
-        assert!(report(7).warnings().is_empty());
-        assert!(report(9).warnings()[0].contains("from revision 7 to 9"));
+        assert!(report(7).check_complete().is_ok());
+        let failure = report(9).check_complete().unwrap_err();
+        assert!(failure.to_string().contains("from revision 7 to 9"));
+        assert!(!report(9).text().contains("snapshot restore"));
     }
 
     #[test]

@@ -60,6 +60,7 @@ fn explain(error: &RequestError, caller: &Caller, network: &Name) -> anyhow::Err
                 || format!("`quorate network top {network}` shows what it waits for"),
             ))
         }
+        RequestError::OutcomeUnknown => Failure::new(Exit::Unknown, error.to_string()),
         RequestError::Failed(_) => Failure::rejected(error.to_string())
             .hint(format!("`quorate network failed {network}` shows the message")),
         _ => Failure::rejected(error.to_string()),

@@ -1,11 +1,11 @@
 //! `network failed --retry`: resends dead letters in the order in which they failed.
 
-use std::collections::{BTreeMap, btree_map::Entry};
+use std::collections::{BTreeMap, BTreeSet, btree_map::Entry};
 
 use anyhow::Result;
 use futures::future::try_join_all;
 use quorate_client::Client;
-use quorate_core::{Name, internal::logical_name};
+use quorate_core::{Name, NetworkSpec, internal::logical_name};
 use quorate_worker::{
     Caller, CallerError, CallerOptions, RequestError, Sending,
     internal::{DeadLetter, reported_problems},
@@ -39,13 +39,19 @@ pub(super) async fn retry(
     let (client, explain) = (context.client()?, |error| context.explain(&error));
     let (excerpts, mut letters): (Vec<_>, Vec<_>) =
         letters.into_iter().partition(|it| it.is_excerpt);
-    // Processes blocked by a full dead-letter queue go first: retries from upstream could not pass
-    // them.
+    // Processes blocked by a full dead-letter queue go first, and the last of them before the others:
+    // retries from upstream could not pass them.
     let problems = reported_problems(&client, network).await.map_err(explain)?;
     let blocked = problems.iter().filter(|it| it.is_blocking);
-    let blocked: Vec<_> =
+    let mut blocked: Vec<_> =
         blocked.filter_map(|it| Some(logical_name(&Name::new(&it.process).ok()?))).collect();
-    letters.sort_by_key(|letter| !blocked.iter().any(|it| it.as_str() == letter.process));
+    if blocked.len() > 1 {
+        let spec = client.get_definition(network).await.map_err(explain)?.value.spec;
+        blocked.sort_by_cached_key(|process| downstream_count(&spec, process));
+    }
+    letters.sort_by_key(|letter| {
+        blocked.iter().position(|it| it.as_str() == letter.process).unwrap_or(usize::MAX)
+    });
     let mut row = RetriedRow { skipped: excerpts.len() as u64, ..RetriedRow::default() };
     let (mut callers, mut missing) = (BTreeMap::new(), None);
     // Retry one process at a time, since a key's messages may have failed at different processes.
@@ -84,10 +90,30 @@ pub(super) async fn retry(
         line += &format!("; {} failed again and stay in the dead-letter queue", row.failed_again);
     }
     context.output.one(&line, &row)?;
-    let hint = "`--process OLD --retry --to NEW` sends them to another process";
-    missing.map_or(Ok(()), |error| {
-        Err(Failure::new(Exit::NotFound, error.to_string()).hint(hint).into())
-    })
+    if let Some(error) = missing {
+        let hint = "`--process OLD --retry --to NEW` sends them to another process";
+        return Err(Failure::new(Exit::NotFound, error.to_string()).hint(hint).into());
+    }
+    let left = row.failed_again + row.skipped;
+    if left > 0 {
+        let message = format!("the dead-letter queue still has {}", text::count(left, "message"));
+        let hint = format!("`quorate network failed {network}` shows why");
+        return Err(Failure::rejected(message).hint(hint).into());
+    }
+    Ok(())
+}
+
+/// Counts the processes that a message can reach from `process`. Outside cycles, a receiver has fewer than its sender.
+fn downstream_count(spec: &NetworkSpec, process: &Name) -> usize {
+    let mut reached = BTreeSet::new();
+    let mut rest = vec![process];
+    while let Some(sender) = rest.pop() {
+        if reached.insert(sender) {
+            let edges = spec.connections.iter().filter(|edge| edge.from == *sender);
+            rest.extend(edges.map(|edge| &edge.to));
+        }
+    }
+    reached.len()
 }
 
 /// Waits for a retry and deletes its dead letter, unless that must be kept. Returns 1 if the
@@ -101,6 +127,9 @@ async fn settle(
     let has_failed = match sending.finished().await {
         // The message may never have reached its process, so keep the dead letter.
         Err(RequestError::Denied(why)) => return Err(Failure::rejected(&*why).into()),
+        Err(error @ RequestError::OutcomeUnknown) => {
+            return Err(Failure::new(Exit::Unknown, error.to_string()).into());
+        }
         result => result.is_err(),
     };
     // A message that has failed again is stored again, here or downstream.

@@ -15,7 +15,7 @@ use super::{
 use crate::{
     args::NetworkSend,
     commands::Context,
-    failure::Failure,
+    failure::{Exit, Failure},
     output::{self, text},
 };
 
@@ -32,6 +32,9 @@ struct SentRow {
     sent: u64,
     done: u64,
     failed: u64,
+    /// Those of `failed` that may have been processed, and are not in the dead-letter queue.
+    #[serde(skip)]
+    unknown: u64,
 }
 
 /// Submits the lines of a file as messages, and waits until all are finished.
@@ -87,6 +90,11 @@ pub(in crate::commands) async fn send(context: &Context, args: NetworkSend) -> R
     if !args.answers {
         let messages = text::count(sent, "message");
         context.output.one(&format!("{messages} finished, {failed} failed"), &row)?;
+    }
+    if row.unknown > 0 {
+        let message =
+            format!("{} of {sent} messages: {}", row.unknown, RequestError::OutcomeUnknown);
+        return Err(Failure::new(Exit::Unknown, message).into());
     }
     if failed > 0 {
         let hint = if unsent == 0 {
@@ -160,6 +168,7 @@ fn report_result(
         }
         Err(error) => {
             row.failed += 1;
+            row.unknown += u64::from(error == RequestError::OutcomeUnknown);
             if wants_answers {
                 context.output.bytes(b"\n")?;
             }

@@ -70,14 +70,13 @@ pub(super) async fn delete_with_state(context: &Context, network: &Name) -> Resu
     context.output.one(&line, &row)
 }
 
-/// Warns on standard error if a network is suspended by an unfinished command. Returns whether it is.
-pub(super) async fn warn_if_suspended(client: &Client, network: &Name) -> bool {
-    let Ok(Some(journal)) = suspend::journal(client, network).await else { return false };
+/// Warns on standard error if a network is suspended by an unfinished command.
+pub(super) async fn warn_if_suspended(client: &Client, network: &Name) {
+    let Ok(Some(journal)) = suspend::journal(client, network).await else { return };
     let command = text::cell(journal.command.as_bytes());
     output::note(&format!(
         "warning: network {network} stays suspended until `{command}` completes"
     ));
-    true
 }
 
 /// Shows the progress of a drain.

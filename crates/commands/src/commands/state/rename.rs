@@ -109,20 +109,13 @@ async fn suspended(
 ) -> Result<(Plan, Option<u64>)> {
     let (client, network) = (&job.client, &args.network);
     // Message ids depend on the ids of the processes on their path.
-    if let Some(what) =
-        lock.drain(!args.force && lock.journal.is_none()).await?.filter(|_| !args.force)
-    {
-        let message = format!("messages are still in flight: no progress while waiting for {what}");
-        return Err(Failure::rejected(message)
-            .hint(format!("`quorate network top {network}` shows what they wait for"))
-            .hint("--force renames anyway, and downstream state may then count them twice")
-            .into());
-    }
+    lock.drain(args.force, "downstream state may then count them twice").await?;
     lock.stop().await?;
     let plan = plan(job, args, lock.journal.as_ref()).await?;
     let apply = async {
         let Some(definition) = plan.definition.clone() else { return Ok(()) };
-        client.apply_definition(network, definition).await.map(drop)
+        // The state that this strands is moved next.
+        client.apply_definition(network, definition).force().await.map(drop)
     };
     lock.begin(plan.replaced.keys() == 0, apply).await?;
     if plan.replaced.keys() > 0 {

@@ -14,7 +14,7 @@ use super::{
     definition, has_process,
     keys::{OFFSET, Stored},
     no_network, no_process,
-    suspend::Job,
+    suspend::{Job, Lock},
 };
 use crate::{
     args::{NetworkReset, NetworkRewind},
@@ -30,6 +30,7 @@ struct Request {
     processes: Option<Vec<Name>>,
     /// A source, and the offset after which it resumes.
     rewind: Option<(Name, Option<Bytes>)>,
+    force: bool,
     dry_run: bool,
 }
 
@@ -58,15 +59,15 @@ struct RewoundRow {
 }
 
 pub(in crate::commands) async fn reset(context: &Context, args: NetworkReset) -> Result<()> {
-    let NetworkReset { network, processes, all, dry_run } = args;
+    let NetworkReset { network, processes, all, force, dry_run } = args;
     let processes = (!all).then(|| sorted(processes));
     let target = processes.as_deref().map_or("--all".to_owned(), |it| joined(it, " "));
     let command = format!("quorate network reset {network} {target}");
-    run(context, command, Request { network, processes, rewind: None, dry_run }).await
+    run(context, command, Request { network, processes, rewind: None, force, dry_run }).await
 }
 
 pub(in crate::commands) async fn rewind(context: &Context, args: NetworkRewind) -> Result<()> {
-    let NetworkRewind { network, source, to, reset, dry_run } = args;
+    let NetworkRewind { network, source, to, reset, force, dry_run } = args;
     let (mut command, reset) =
         (format!("quorate network rewind {network} {source}"), sorted(reset));
     if let Some(to) = &to {
@@ -76,7 +77,7 @@ pub(in crate::commands) async fn rewind(context: &Context, args: NetworkRewind) 
         command += &format!(" --reset {}", joined(&reset, ","));
     }
     let rewind = Some((source, to.map(Bytes::from)));
-    run(context, command, Request { network, processes: Some(reset), rewind, dry_run }).await
+    run(context, command, Request { network, processes: Some(reset), rewind, force, dry_run }).await
 }
 
 async fn run(context: &Context, command: String, request: Request) -> Result<()> {
@@ -90,18 +91,20 @@ async fn run(context: &Context, command: String, request: Request) -> Result<()>
             return Ok((request.plan(&job.client, definition.as_ref()).await?, None));
         }
         job.locked(async |lock| {
-            job.resumes(lock.journal.as_ref())?;
-            if lock.drain(false).await?.is_some() {
-                output::note("warning: messages are still in flight; those that are redelivered count in the new state");
-            }
+            let resumes = job.resumes(lock.journal.as_ref())?;
+            lock.drain(request.force, "those that are redelivered count in the new state").await?;
             lock.stop().await?;
+            if !resumes && !request.force {
+                request.check_offset(&job.client, lock).await?;
+            }
             let plan = request.plan(&job.client, definition.as_ref()).await?;
             if plan.deleted.keys() > 0 || plan.rewound.len() > 1 {
                 lock.record(false).await?;
             }
             plan.deleted.delete(&lock.bulk).await?;
             let transaction = || lock.bulk.transaction();
-            let mut writes = plan.rewound.values().map(|(it, to)| it.write(to.as_ref(), transaction()));
+            let mut writes =
+                plan.rewound.values().map(|(it, to)| it.write(to.as_ref(), transaction()));
             let last = writes.next_back().unwrap_or_else(transaction);
             for write in writes {
                 write.commit().await?;
@@ -150,6 +153,26 @@ impl Request {
         Err(failure.into())
     }
 
+    /// Fails if the source could not resume at the requested offset.
+    async fn check_offset(&self, client: &Client, lock: &Lock<'_>) -> Result<()> {
+        let Some((source, Some(to))) = &self.rewind else { return Ok(()) };
+        let why = match lock.check_offset(source, to).await? {
+            Some(Ok(())) => return Ok(()),
+            Some(Err(why)) => why,
+            None => match Rewind::read(client, &self.network, source).await?.offset() {
+                Some(stored) if !has_same_form(stored, to) => {
+                    format!("its offsets look like {}", text::cell(stored))
+                }
+                _ => {
+                    output::note(&format!("no worker has checked the offset of source {source}"));
+                    return Ok(());
+                }
+            },
+        };
+        let message = format!("source {source} cannot resume at offset {}: {why}", text::cell(to));
+        Err(Failure::rejected(message).hint("nothing was changed; --force skips this check").into())
+    }
+
     async fn plan(
         &self,
         client: &Client,
@@ -175,6 +198,15 @@ impl Request {
         }
         Ok(Plan { deleted, rewound })
     }
+}
+
+/// Returns whether `offset` is a number, or a number and a name, if `stored` is. The built-in sources have these forms.
+fn has_same_form(stored: &[u8], offset: &[u8]) -> bool {
+    let numbered_parts = |text: &[u8]| {
+        let parts: Vec<_> = text.splitn(2, |byte| *byte == b' ').collect();
+        str::from_utf8(parts[0]).ok()?.parse::<u64>().ok().map(|_| parts.len())
+    };
+    numbered_parts(stored).is_none_or(|parts| numbered_parts(offset) == Some(parts))
 }
 
 /// Lists the processes that have a stored offset.

@@ -12,7 +12,7 @@ use quorate_core::{
     internal::deployment::{DRAIN, STOP, confirmations_prefix, journal_key, lock_key},
     registry::component::names_components,
 };
-use quorate_worker::internal::Journal;
+use quorate_worker::internal::{Journal, OffsetCheck};
 use tokio::time::{Instant, sleep};
 
 use crate::{
@@ -25,11 +25,13 @@ use crate::{
     signals::StopSignal,
 };
 
-/// How long a reset waits for a drain without progress. A stuck network must be resettable too.
+/// How long a forced command waits for a drain without progress.
 const DRAIN_MAX: Duration = Duration::from_secs(10);
 /// The timeout for taking the lock and for workers to stop. It is longer than a default session
 /// takes to expire.
 const WAIT_MAX: Duration = Duration::from_secs(60);
+/// How long a source may take to start and check an offset. Workers of 0.6 never respond.
+const VERDICT_MAX: Duration = Duration::from_secs(20);
 /// A wait is reported after this long.
 const QUIET_MAX: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(50);
@@ -144,10 +146,48 @@ impl<'a> Job<'a> {
 }
 
 impl Lock<'_> {
+    /// Waits for the drain, and fails if it stalls, unless `force` is set. `risk` says what forcing may cause.
+    pub(super) async fn drain(&self, force: bool, risk: &str) -> Result<()> {
+        let stalled = self.await_drain(!force && self.journal.is_none()).await?;
+        let Some(what) = stalled.filter(|_| !force) else { return Ok(()) };
+        let message = format!("messages are still in flight: no progress while waiting for {what}");
+        Err(Failure::rejected(message)
+            .hint(format!("`quorate network top {}` shows what they wait for", self.job.network))
+            .hint(format!("--force continues anyway, and {risk}"))
+            .into())
+    }
+
+    /// Restarts the stopped network without input, so that a source checks an offset, and stops it again. Returns the
+    /// source's verdict, or `None` if no worker has given one.
+    pub(super) async fn check_offset(
+        &self,
+        source: &Name,
+        offset: &[u8],
+    ) -> Result<Option<Result<(), String>>> {
+        let Job { client, network, .. } = self.job;
+        if self.late_workers(Revision::default()).await?.is_empty() {
+            return Ok(None);
+        }
+        let check = OffsetCheck::new(network, source);
+        let request = check.request(offset, self.session, self.bulk.transaction());
+        request.put_bound(lock_key(network), DRAIN, self.session).commit().await?;
+
+        let mut wait = Wait::new(VERDICT_MAX);
+        let what = format!("source {source} to check the offset");
+        let mut verdict = None;
+        while verdict.is_none() && wait.pause(&what).await {
+            verdict = check.verdict(client).await?;
+        }
+
+        self.stop().await?;
+        check.clear(self.bulk.transaction()).commit().await?;
+        Ok(verdict)
+    }
+
     /// Waits for the drain while in-flight messages keep finishing. With `is_exact`, also waits for
     /// the messages that stopped workers left. Returns what is still outstanding if progress
     /// stalls.
-    pub(super) async fn drain(&self, is_exact: bool) -> Result<Option<String>, Error> {
+    async fn await_drain(&self, is_exact: bool) -> Result<Option<String>, Error> {
         let Job { client, network, .. } = self.job;
         let (mut wait, mut progress) =
             (Wait::new(if is_exact { STALLED_AFTER } else { DRAIN_MAX }), 0);

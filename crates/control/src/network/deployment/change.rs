@@ -14,7 +14,7 @@ use quorate_core::{
 use crate::network::{planned::stored, stored_options};
 
 /// The port and the sharing of each edge between logical processes.
-type Edges = BTreeMap<(Name, Name), (Option<Name>, EdgeShare)>;
+pub(super) type Edges = BTreeMap<(Name, Name), (Option<Name>, EdgeShare)>;
 
 /// Returns whether an in-flight message could lose its receiver, or be redelivered under another
 /// id.
@@ -79,7 +79,7 @@ fn components(spec: &NetworkSpec) -> BTreeMap<Name, &str> {
     spec.processes.iter().map(|it| (logical_name(&it.id), it.component.as_str())).collect()
 }
 
-fn edges(spec: &NetworkSpec, options: &NetworkOptions) -> Edges {
+pub(super) fn edges(spec: &NetworkSpec, options: &NetworkOptions) -> Edges {
     let ends = spec.connections.iter().map(|it| (logical_name(&it.from), logical_name(&it.to)));
     let with_route = ends.map(|(from, to)| {
         let edge = options.edge(&from, &to);

@@ -22,6 +22,7 @@
 
 mod change;
 mod drain;
+mod stranded;
 #[cfg(test)]
 mod tests;
 
@@ -82,8 +83,10 @@ pub fn deployment(state: &State, name: &Name) -> Option<(Deployment, Revision)> 
 /// Decides how a definition is applied.
 ///
 /// # Errors
-/// Fails if the definition must wait for a drain but is too large to be stored as pending.
+/// Fails if the definition would strand saved state or an offset, or must wait for a drain but is
+/// too large to be stored as pending.
 pub fn route(state: &State, name: &Name, wanted: &PendingDefinition) -> Result<Route, Rejection> {
+    stranded::check(state, name, wanted)?;
     let Some((_, network)) = stored(state, name) else { return Ok(Route::Now(None)) };
     let is_stopped = |lock: Found<'_>| lock.entry.session.is_some() && lock.entry.value == STOP;
     if find(state, lock_key(name)).is_some_and(is_stopped)
@@ -210,7 +213,10 @@ pub(crate) fn next_step(
         Some(false) if wanted.force && waited.is_overdue || has_obeyed() => {}
         Some(_) => return None,
     }
-    Some(match plan(state, strategies, name, *wanted) {
+    // The messages of the drain may have saved the first state of a process.
+    let planned =
+        stranded::check(state, name, &wanted).and_then(|()| plan(state, strategies, name, *wanted));
+    Some(match planned {
         Ok(Planned::Change(command, _)) => Step::Switch(command, accepted),
         Ok(Planned::Unchanged(_)) => Step::Write(conclude(name, accepted, None), "is deployed"),
         Err(rejection) => {

@@ -193,3 +193,80 @@ fn deleting_a_network_ends_its_deployment() {
     accept(&mut state, &Command::DeleteNetwork { name: name("n") });
     assert!(!is_active(&state, &name("n")));
 }
+
+fn is_refused(state: &State, wanted: &PendingDefinition) -> bool {
+    route(state, &name("n"), wanted).is_err()
+}
+
+#[test]
+fn a_change_that_strands_state_or_an_offset_is_refused_unless_forced() {
+    for (before, after, key, value, strands) in [
+        ("a>s", "a>t", "state/s/k", "1", true),
+        ("a>s", "a>t", "timers/s/k", "", true),
+        ("a>s", "b>s", "position/a", "5 0 12", true),
+        ("a>s", "b>s", "position/a", "5 0 ", false),
+        ("a>s", "b>s", "position/a", "0 1", false),
+        ("a>b b>s", "a>c c>s", "state/s/k", "1", false),
+        ("a>s", "a>t", "state/s2/k", "1", false),
+        ("a=s a=t", "a=s a=t a=u", "state/s/k", "1", true),
+        ("a=s a=t a=u", "a=s a=t", "state/s/k", "1", true),
+        ("a=s a=t", "a>s a>t", "state/s/k", "1", true),
+        ("a>s", "a=s a=t", "state/s/k", "1", true),
+        ("a>s", "a=s", "state/s/k", "1", false),
+        ("a=s a=t", "b=s b=t", "state/s/k", "1", false),
+        ("a=b a=c b>s", "a=b a=c a=d b>s", "state/s/k", "1", true),
+        ("a=b a=c b>s", "a=c a=d d>s", "state/s/k", "1", true),
+        ("a=b a=c b>s c>s", "a=b a=c a=d b>s c>s d>s", "state/s/k", "1", false),
+        ("a=s a=t s>a t>a", "a=s a=t a=u s>a t>a u>a", "state/s/k", "1", true),
+    ] {
+        let mut state = with_network(before);
+        set(&mut state, key, value);
+        let mut wanted = definition(after);
+        assert_eq!(is_refused(&state, &wanted), strands, "{before} to {after} with {key}");
+        wanted.force = true;
+        assert!(!is_refused(&state, &wanted), "{before} to {after}, forced");
+    }
+}
+
+#[test]
+fn state_that_is_first_saved_during_the_drain_fails_the_change() {
+    let mut state = with_leftovers();
+    submit(&mut state, &definition("a>c"));
+    assert_eq!(run(&mut state), ["drains for a deployment"]);
+
+    set(&mut state, "state/b/k", "1");
+    set(&mut state, "sent/a", "5 0");
+    let steps = ["has drained, and stops", "was not deployed", "resumes after a deployment"];
+    assert_eq!(run(&mut state), steps);
+    assert!(status(&state, &name("n")).failure.contains("lacks process b"));
+}
+
+#[test]
+fn a_deleted_network_is_not_created_again_without_a_process_that_has_state() {
+    let mut state = with_network("a>b b>c");
+    set(&mut state, "position/a", "5 0 5");
+    for key in ["state/b/1", "state/b/2", "state/c/1"] {
+        set(&mut state, key, "1");
+    }
+    accept(&mut state, &Command::DeleteNetwork { name: name("n") });
+
+    for edges in ["x>b b>c", "a>x x>c", "a>b b>x"] {
+        assert!(is_refused(&state, &definition(edges)), "{edges}");
+    }
+    assert!(!is_refused(&state, &definition("a>b b>x x>c")));
+}
+
+#[test]
+fn a_definition_too_large_to_be_pending_is_refused_until_the_network_is_paused() {
+    let mut state = with_leftovers();
+    let mut wanted = definition("a>x x>b");
+    let bytes = usize::try_from(state.settings().value_bytes_max).unwrap();
+    wanted.spec.processes[2].component = "x".repeat(bytes);
+    assert!(route(&state, &name("n"), &wanted).unwrap_err().message.contains("pause the network"));
+
+    set(&mut state, "suspend/pause", "");
+    assert!(is_refused(&state, &wanted), "messages are in flight");
+    set(&mut state, "sent/a", "5 0");
+    run(&mut state);
+    assert_eq!(route(&state, &name("n"), &wanted), Ok(Route::Now(None)));
+}

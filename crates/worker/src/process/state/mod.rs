@@ -7,19 +7,19 @@
 //! Messages that change nothing are recorded too: if handled again, they would see the state of
 //! later ones.
 //!
-//! A drain cannot wait for ever for a caller that is cut off, whose messages then come back with the ids
-//! of a new path. Records therefore also identify a caller's submissions: see [`former_paths`].
+//! A caller that a drain gave up on is refused where it enters the network (`host::absences`). That needs a record,
+//! which a worker of 0.6 or a full store does not leave. So records also identify a caller's submissions, and a new id
+//! is refused if its submission was counted before the change.
 //!
 //! `tests/cluster/state_model.rs` shows why each of these rules is needed.
 
 mod backlog;
 mod committer;
-mod former_paths;
 mod handle;
 mod record;
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, HashMap, HashSet},
     sync::Arc,
     time::Duration,
 };
@@ -39,13 +39,10 @@ use tokio::time::{Instant, sleep};
 use xxhash_rust::xxh3::xxh3_64;
 
 pub(crate) use self::handle::{StateHandle, StateStats};
+use self::record::{Fingerprint, Record};
 pub(super) use self::{
     backlog::Done,
     committer::{Committer, Flushed, report},
-};
-use self::{
-    former_paths::{Former, FormerPaths},
-    record::{Fingerprint, Record},
 };
 use super::{
     Failure,
@@ -80,8 +77,8 @@ pub(crate) struct SavedState(Mutex<Saved>);
 struct Saved {
     values: HashMap<Bytes, Bytes>,
     counted: HashMap<Fingerprint, Counted>,
-    /// The callers' submissions that were counted before the last drained change.
-    former_paths: FormerPaths,
+    /// The callers' submissions that were counted before the last drained change, by source and number.
+    former_paths: HashSet<(u64, u64)>,
     /// Whether the key of the current paths is known to exist.
     has_paths_key: bool,
     /// The records in the store, by name.
@@ -169,12 +166,6 @@ impl SavedState {
         }
     }
 
-    /// Makes every message fail whose submission was counted on a former path. Batches form differently
-    /// when they are redelivered, so resent outputs could count twice after one.
-    pub(super) fn match_no_former_message(&self) {
-        self.0.lock().former_paths.match_nothing();
-    }
-
     /// Returns the recorded result if the message is a duplicate, and the value of its key.
     pub(super) fn read(&self, message: &Message) -> (Option<Counted>, Option<Bytes>) {
         let mut saved = self.0.lock();
@@ -182,16 +173,11 @@ impl SavedState {
         if saved.timers.is_hidden(message) {
             return (Some(Counted::Hidden), None);
         }
-        let former = saved.former_paths.claim(message);
-        let id = message.id.into();
-        if let Former::Message(former_id) = former
-            && let Some(counted) = saved.counted.remove(&former_id)
-        {
-            saved.counted.insert(id, counted);
-        }
-        let counted = saved.counted.get(&id);
+        let is_former =
+            saved.former_paths.contains(&(message.origin.source, message.origin.number));
+        let counted = saved.counted.get(&message.id.into());
         let counted = counted.filter(|_| !planted(Mutation::CountedTwice)).cloned();
-        if counted.is_none() && former != Former::Nothing {
+        if counted.is_none() && is_former {
             return (Some(Counted::OnFormerPath), None);
         }
         if let Some(Counted::Saw(value)) = &counted {
@@ -414,7 +400,8 @@ impl Saved {
                 )
             })?;
             if paths_since.is_none_or(|since| entry.modified < since) {
-                self.former_paths.add(&record);
+                let source = record.origin.source;
+                self.former_paths.extend(record.submissions.iter().map(|number| (source, *number)));
             }
             self.load(name, Area::Commits, record);
         }

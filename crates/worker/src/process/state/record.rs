@@ -10,7 +10,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
+use xxhash_rust::xxh3::xxh3_128;
 
 use crate::{
     message::{Message, MessageId, Origin},
@@ -33,17 +33,6 @@ impl From<MessageId> for Fingerprint {
     }
 }
 
-/// A 32-bit hash of a message's key. It only tells apart the messages of one submission.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct KeyHash([u8; 4]);
-
-impl KeyHash {
-    pub(super) fn of(key: &[u8]) -> Self {
-        let hash = xxh3_64(key).to_le_bytes();
-        Self(std::array::from_fn(|at| hash[at]))
-    }
-}
-
 /// A decoded record.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Record {
@@ -56,8 +45,6 @@ pub(super) struct Record {
     /// For a caller, the numbers of the submissions that the members descend from. Unlike ids, they
     /// survive a change of the network. Encoded after `seen`.
     pub(super) submissions: BTreeSet<u64>,
-    /// For a caller, the submission and the key of each of `members`. Encoded after `submissions`.
-    pub(super) descents: Vec<(u64, KeyHash)>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -101,7 +88,6 @@ impl Record {
             members: Vec::new(),
             seen: Vec::new(),
             submissions: BTreeSet::new(),
-            descents: Vec::new(),
         }
     }
 
@@ -113,9 +99,6 @@ impl Record {
     pub(super) fn add(&mut self, message: &Message, outcome: Arc<Outcome>) {
         self.add_origin(message.origin);
         self.members.push((message.id.into(), outcome));
-        if Origin::is_of_caller(message.origin.source) {
-            self.descents.push((message.origin.number, KeyHash::of(&message.key)));
-        }
     }
 
     pub(super) fn add_seen(&mut self, message: &Message, value: Option<Bytes>) {
@@ -135,16 +118,14 @@ impl Record {
                 .map(|(at, it)| (at, it.into()))
                 .collect(),
         };
-        encode(&(packed, &self.seen, &self.submissions, &self.descents))
+        encode(&(packed, &self.seen, &self.submissions))
     }
 
     /// Decodes a packed record. Returns `None` if it is corrupt, or of a later format.
     pub(super) fn from_packed(bytes: &[u8]) -> Option<Self> {
-        // Each shorter form is that of an earlier release.
-        let without_descents =
-            || decode(bytes).or_else(|| Some((decode(bytes)?, Default::default())));
-        let ((packed, (seen, submissions)), descents): ((Packed, _), _) =
-            decode(bytes).or_else(|| Some((without_descents()?, Vec::new())))?;
+        // The shorter form is that of an earlier release. Release 0.6 appended a list, which is ignored.
+        let (packed, (seen, submissions)): (Packed, _) =
+            decode(bytes).or_else(|| Some((decode(bytes)?, Default::default())))?;
         if packed.format != FORMAT {
             return None;
         }
@@ -156,7 +137,7 @@ impl Record {
             members.get_mut(at)?.1 = outcome.into();
         }
         let origin = Origin { source: packed.source, number: packed.number, settled: 0 };
-        Some(Self { origin, members, seen, submissions, descents })
+        Some(Self { origin, members, seen, submissions })
     }
 
     /// Decodes a mark. Returns `None` if it is corrupt.
