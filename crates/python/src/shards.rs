@@ -2,9 +2,13 @@
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
+use futures::future::join_all;
 use parking_lot::Mutex;
 use pyo3::{exceptions::PyRuntimeError, prelude::*};
-use quorate::{Route, ShardEvent, ShardGuard, ShardSet, WarmUps, internal::route_holding};
+use quorate::{
+    Route, ShardEvent, ShardGuard, ShardSet, WarmUps,
+    internal::{guard_holding, route_holding, task_released},
+};
 use tokio::{
     sync::{mpsc, oneshot},
     time::timeout,
@@ -53,6 +57,7 @@ impl WarmUp {
 pub(crate) struct ShardOptions {
     pub(crate) ttl: f64,
     handoff_timeout: f64,
+    force_stop_after: Option<f64>,
     identity: Option<String>,
     capacity: Option<u32>,
     zone: Option<String>,
@@ -61,6 +66,7 @@ pub(crate) struct ShardOptions {
     release_deadline: Option<f64>,
     pub(crate) load_timeout: Option<f64>,
     pub(crate) save_every: Option<f64>,
+    pub(crate) periodic_saves: bool,
     pub(crate) has_task: bool,
     resizable: bool,
     pub(crate) standbys: Option<u32>,
@@ -70,6 +76,8 @@ impl ShardOptions {
     pub(crate) fn apply(self, set: ShardSet) -> PyResult<ShardSet> {
         let duration = |value: Option<f64>| value.map(seconds).transpose();
         let set = set.handoff_timeout(seconds(self.handoff_timeout)?);
+        let set =
+            duration(self.force_stop_after)?.into_iter().fold(set, ShardSet::force_stop_after);
         let set = if self.resizable { set.resizable() } else { set };
         let set = self.identity.into_iter().fold(set, ShardSet::identity);
         let set = self.capacity.into_iter().fold(set, ShardSet::capacity);
@@ -167,7 +175,11 @@ impl Shard {
     fn leaving(&self, py: Python<'_>, within: Option<f64>) -> PyResult<Py<PyAny>> {
         let shard = self.shard.checked()?.0.clone();
         let within = within.map(seconds).transpose()?.unwrap_or(Duration::MAX);
-        self.face.run(py, async move { Ok(timeout(within, shard.leaving()).await.is_ok()) })
+        self.face.run(py, async move {
+            let is_leaving = timeout(within, shard.leaving()).await.is_ok();
+            task_released(&shard).await;
+            Ok(is_leaving)
+        })
     }
 
     fn give_back(&self, error: &str) -> PyResult<()> {
@@ -231,6 +243,22 @@ impl Router {
 
     fn guard(&self, number: u32) -> PyResult<Option<Shard>> {
         Ok(self.router.checked()?.guard(number).map(|guard| Shard::guarded(guard, self.face)))
+    }
+
+    /// `held` are the shards whose guards the request has.
+    fn wait_for_guard(
+        &self,
+        py: Python<'_>,
+        number: u32,
+        held: Vec<PyRef<'_, Shard>>,
+    ) -> PyResult<Py<PyAny>> {
+        let held: Vec<_> = held.iter().map(|shard| shard.shard.0.clone()).collect();
+        let router = self.router.checked()?.clone();
+        let face = self.face;
+        face.run(py, async move {
+            let guard = guard_holding(&router, number, &held).await;
+            Ok(guard.map(|guard| Shard::guarded(guard, face)))
+        })
     }
 
     fn wait_for_move(
@@ -369,8 +397,12 @@ async fn serve(
 ) {
     let mut waiting: Vec<oneshot::Sender<()>> = Vec::new();
     let _leaving = loop {
+        let is_awaited = !waiting.is_empty();
         tokio::select! {
-            event = shards.next(), if !waiting.is_empty() => {
+            biased;
+            // A `Leaving` that nobody takes would hold its shard for good.
+            _ = join_all(waiting.iter_mut().map(oneshot::Sender::closed)), if is_awaited => waiting.clear(),
+            event = shards.next(), if is_awaited => {
                 ready.lock().push_back(event);
                 waiting.clear();
             }

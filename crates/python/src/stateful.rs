@@ -2,12 +2,12 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use futures::FutureExt as _;
+use futures::{FutureExt as _, future::join_all};
 use parking_lot::Mutex;
 use pyo3::prelude::*;
 use quorate::{
     JobError, ShardGuard, ShardSet,
-    internal::{guard_of, lease_ends, loaded_in, paced_by},
+    internal::{Refusal, guard_of, is_lasting_rejection, lease_ends, loaded_in, paced_by},
     store::Epoch,
 };
 use tokio::sync::{mpsc, oneshot, watch};
@@ -16,14 +16,14 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use crate::{
     client::seconds,
     error::CallError,
-    face::CallAdapter,
+    face::{CallAdapter, wait},
     runtime::InRuntime,
     shards::{Router, Shard, ShardOptions},
     standby::Standby,
     state::State,
 };
 
-type Outcome = Result<State, String>;
+type Outcome = Result<State, JobError>;
 
 /// The saves and tasks that Python runs, by their kind, their shard, and the epoch in which that was loaded.
 type Running = watch::Sender<BTreeSet<(&'static str, u32, Epoch)>>;
@@ -165,8 +165,8 @@ impl Calls {
         let _waiting = dropped.clone().drop_guard();
         let call =
             StateCall { face: self.face, kind, subject, state, pending, dropped, interrupted };
-        self.queue.send(call).await.map_err(|_| "the shards were dropped")?;
-        Ok(outcome.await??)
+        self.queue.send(call).await.map_err(|_| Refusal("the shards were dropped".to_owned()))?;
+        outcome.await?
     }
 }
 
@@ -193,7 +193,18 @@ impl StateCall {
         }
     }
 
-    fn finish(&self, state: Option<Py<PyAny>>, error: Option<String>) -> PyResult<()> {
+    /// `rejection` is the reason for which the cluster has rejected a request, if that is the error.
+    #[pyo3(signature = (state, error, rejection=None))]
+    fn finish(
+        &self,
+        state: Option<Py<PyAny>>,
+        error: Option<String>,
+        rejection: Option<&str>,
+    ) -> PyResult<()> {
+        let error = error.map(|error| match rejection {
+            Some(reason) if is_lasting_rejection(reason) => Refusal(error).into(),
+            _ => JobError::from(error),
+        });
         if let Some(Pending { reply, turn }) = self.pending.checked()?.lock().take() {
             drop(turn);
             // Nobody waits for a call that has timed out.
@@ -255,7 +266,15 @@ impl StatefulShards {
         options: ShardOptions,
         face: CallAdapter,
     ) -> PyResult<impl Future<Output = Result<(Self, CallQueue), CallError>>> {
-        let ShardOptions { warm_up, load_timeout, save_every, has_task, standbys, .. } = options;
+        let ShardOptions {
+            warm_up,
+            load_timeout,
+            save_every,
+            periodic_saves,
+            has_task,
+            standbys,
+            ..
+        } = options;
         let (calls, queue) = Calls::new(face);
         let [load, save, preload, follow, probe] = [(); 5].map(|()| calls.clone());
         let set = options.apply(set)?.with_state(
@@ -274,6 +293,9 @@ impl StatefulShards {
         }
         if let Some(interval) = save_every {
             set = set.save_every(seconds(interval)?);
+        }
+        if !periodic_saves {
+            set = set.without_periodic_saves();
         }
         if let Some(timeout) = warm_up {
             set = set.warm_up(seconds(timeout)?, move |number| {
@@ -324,6 +346,17 @@ impl StatefulShards {
                 None => Ok(None),
             }
         })
+    }
+
+    /// Stops these sets concurrently, from any thread. It blocks, and a loss is only logged.
+    #[staticmethod]
+    fn stop_all(py: Python<'_>, sets: Vec<PyRef<'_, Self>>) -> PyResult<()> {
+        let mut stops = Vec::new();
+        for set in &sets {
+            let shards = Arc::clone(set.shards.checked()?);
+            stops.push(async move { shards.stop().await });
+        }
+        wait(py, join_all(stops).map(drop))
     }
 
     fn stop(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {

@@ -72,6 +72,12 @@ pub(crate) struct Background {
     pub(crate) runtime: Handle,
     /// The tasks that own shards or singletons.
     pub(crate) owners: TaskTracker,
+    /// Those of them that own shards.
+    pub(crate) shard_owners: TaskTracker,
+    /// Cancelled to request a handoff of all shards that gives up what misses the handoff timeout.
+    pub(crate) insisting: CancellationToken,
+    /// Runs the saves while the drop of a node blocks the only thread of the host's runtime.
+    pub(crate) stand_in: OnceLock<Handle>,
     /// Cancelled to request a graceful handoff.
     pub(crate) closing: CancellationToken,
     /// Cancelled to request a release without waiting for the host.
@@ -98,6 +104,9 @@ impl Background {
             control,
             runtime,
             owners,
+            shard_owners: TaskTracker::new(),
+            insisting: CancellationToken::new(),
+            stand_in: OnceLock::new(),
             closing,
             aborting,
             registry,

@@ -126,8 +126,9 @@ pub mod internal {
         host::Probe,
         mirror::LiveMirror,
         shards::external::{OwnerMap, PartitionOwner, counts, enroll, shard_number},
-        shards::router::route_holding,
-        shards::shard::{guard_of, lease_ends, loaded_in},
+        shards::refusal::{Refusal, is_lasting_rejection},
+        shards::router::{guard_holding, route_holding},
+        shards::shard::{guard_of, lease_ends, loaded_in, task_released},
         shards::stateful::{paced_by, state_of},
     };
 }

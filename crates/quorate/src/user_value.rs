@@ -26,6 +26,10 @@ impl<T: Send + 'static> UserValue<T> {
         Self { value: Some(value), runtime: Handle::current() }
     }
 
+    pub(crate) fn runtime(&self) -> &Handle {
+        &self.runtime
+    }
+
     pub(crate) fn into_inner(mut self) -> T {
         self.value.take().expect("it is taken only here")
     }
@@ -48,10 +52,24 @@ where
     T: Send + 'static,
     Work: Future<Output = Result<T, JobError>> + Send + 'static,
 {
+    spawn_on(&functions.runtime, functions, work)
+}
+
+/// Like [`spawn`], on this runtime.
+pub(crate) fn spawn_on<F, T, Work>(
+    runtime: &Handle,
+    functions: &Arc<UserValue<F>>,
+    work: impl FnOnce(Arc<UserValue<F>>) -> Work,
+) -> AbortOnDropHandle<Result<T, String>>
+where
+    F: Send + 'static,
+    T: Send + 'static,
+    Work: Future<Output = Result<T, JobError>> + Send + 'static,
+{
     let work = work(functions.clone());
     // An error's `Display` and `Drop` are the user's code too.
     let task = async move { work.await.map_err(|error| error.to_string()) };
-    AbortOnDropHandle::new(functions.runtime.spawn(inherit(task)))
+    AbortOnDropHandle::new(runtime.spawn(inherit(task)))
 }
 
 /// Like [`spawn`], and waits for the result. A panic is an error.

@@ -319,6 +319,7 @@ class Client:
         address: str,
         ttl: float = 10.0,
         handoff_timeout: float = 10.0,
+        force_stop_after: float | None = None,
         identity: str | None = None,
         capacity: int | None = None,
         zone: str | None = None,
@@ -330,7 +331,9 @@ class Client:
         """Within the `with`, owns a share of a set of `count` shards, 1 to 4,096. The first copy creates it.
 
         Routers elsewhere get `address`, which must be unique to this process. Other copies take over `ttl` seconds after this
-        one dies, is cut off, or blocks its asyncio loop. A shard that moves waits up to `handoff_timeout` for its requests.
+        one dies, is cut off, or blocks its asyncio loop. A shard that moves waits up to `handoff_timeout` for its requests, and
+        stays if they take longer. A stop waits for requests and saves, and only after `force_stop_after` seconds gives up those
+        that then miss the handoff timeout.
 
         `identity` names this copy across restarts, in place of its address. `capacity` is the most shards that it can own.
         The next three are options of the whole set, in seconds: how long shards wait for a copy that restarts, how long a move
@@ -340,7 +343,9 @@ class Client:
         """
         copy = {"identity": identity, "capacity": capacity, "zone": zone, "resizable": resizable}
         policies = {"restart_grace": restart_grace, "warm_up": warm_up, "release_deadline": release_deadline}
-        return Shards(self.native, name, count, address, ttl, handoff_timeout, **copy, **policies)
+        return Shards(
+            self.native, name, count, address, ttl, handoff_timeout, force_stop_after=force_stop_after, **copy, **policies
+        )
 
     async def create_shard_set(
         self,

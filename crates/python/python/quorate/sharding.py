@@ -6,9 +6,10 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import Any, Literal, Self
 
-from quorate import _native
+from quorate import _native, _termination
 from quorate._native import Condition, Record, Step, TransactionResult
 from quorate._tasks import Task, check_job
+from quorate.errors import Rejected
 
 Text = str | bytes
 
@@ -54,7 +55,10 @@ class Shard:
 
     @property
     def is_leaving(self) -> bool:
-        """Whether its handoff has begun, or its ownership has ended. It turns false if the move is cancelled."""
+        """Whether its handoff has begun, or its ownership has ended. It turns false if the move is cancelled.
+
+        For the shard's task, it is also true while a default periodic save waits for the task, which starts again afterwards.
+        """
         return self._native.is_leaving
 
     @property
@@ -74,7 +78,10 @@ class Shard:
         self._native.report_lagging(standby)
 
     async def leaving(self, timeout: float | None = None) -> bool:
-        """Waits up to `timeout` seconds until `is_leaving`, and returns whether that happened."""
+        """Waits up to `timeout` seconds until its handoff has begun or its ownership has ended, and returns whether that happened.
+
+        Default periodic saves run while the shard's task waits here, and may make it wait longer.
+        """
         is_leaving: bool = await self._native.leaving(timeout)
         return is_leaving
 
@@ -201,7 +208,7 @@ class Route:
         if self.shard is not None:
             raise RuntimeError("a route can be entered only once: ask the router again")
         if self._is_number:
-            shard = self._router.guard(self._key)
+            shard = self._router.guard(self._key) or await self._router.wait_for_guard(self._key, _held_shards())
         else:
             shard, self.address = self._router.try_route(self._key) or await self._router.route(self._key, _held_shards())
         self.shard = Shard(shard) if shard else None
@@ -237,7 +244,7 @@ class Router:
         return Route(self._native, key)
 
     def guard(self, number: int) -> Route:
-        """Like `route` for a shard's number, but it never waits: `shard` is None unless it is served here."""
+        """Like `route` for a shard's number, but it waits only for a periodic save: `shard` is None unless it is served here."""
         return Route(self._native, number, is_number=True)
 
     async def wait_for_move(self, key: Text, address: str, timeout: float) -> bool:
@@ -263,7 +270,7 @@ async def _run(call: _native.StateCall, function: Callable[..., Any] | None) -> 
     try:
         call.finish(await function(*arguments) if function else None, None)
     except BaseException as error:
-        call.finish(None, repr(error))
+        call.finish(None, repr(error), error.reason if isinstance(error, Rejected) else None)
         if not isinstance(error, Exception):
             raise
         logging.getLogger("quorate").warning("the %s of shard %d failed", call.kind, call.number, exc_info=True)
@@ -282,8 +289,10 @@ class StateLoss:
 class StatefulShards:
     """This copy's share of a shard set with state, within a `with`. See `Shards.with_state`.
 
-    The end of the `with` saves every shard. It raises `Unavailable` if any state was lost, then or earlier, unless `lost` has
-    returned that loss.
+    The end of the `with` saves every shard, and waits for as long as that can still succeed. It raises `Unavailable` if any state
+    was lost, then or earlier, unless `lost` has returned that loss.
+
+    If the main thread enters it and the program has no handler for SIGTERM, that signal saves the shards before it ends the process.
     """
 
     def __init__(self, serve: Callable[[], Any], functions: dict[str, Callable[..., Any]]) -> None:
@@ -295,10 +304,14 @@ class StatefulShards:
             raise RuntimeError("shards can be entered only once: ask the client again")
         self._native, calls = await self._serve()
         Task(self._dispatch, calls)
+        _termination.watch(self._get())
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        await self._get().stop()
+        try:
+            await self._get().stop()
+        finally:
+            _termination.unwatch(self._get())
 
     @property
     def router(self) -> Router:
@@ -309,7 +322,8 @@ class StatefulShards:
     def is_ready(self) -> bool:
         """For a readiness probe: true once it serves its first shards, or is owed none.
 
-        It is false while it cannot load any, while its tasks fail and those of other copies do not, and outside `with`.
+        It is false while it is cut off from the cluster, while it cannot load any, while its tasks fail and those of other copies
+        do not, and outside `with`.
         """
         return self._native is not None and self._native.is_ready
 
@@ -335,7 +349,8 @@ class StatefulShards:
 class Shards:
     """This copy's share of a shard set, within a `with`. Iterate over it for `ShardEvent`s; that is optional.
 
-    Once you have started to iterate, keep reading: each handoff waits for you, up to `handoff_timeout`.
+    Once you have started to iterate, keep reading: each handoff waits up to `handoff_timeout` for you to read its `leaving`, and
+    then until you ask for the next event.
 
     >>> async with client.shards("carts", 64, address="10.0.0.7:8080") as carts:
     ...     async with carts.router.route("cart/17") as route:
@@ -348,7 +363,7 @@ class Shards:
         self, client: _native.Client, name: str, count: int, address: str, ttl: float, handoff_timeout: float, **options: object
     ) -> None:
         defaults = {"has_task": False, "resizable": False, "standbys": None, "load_timeout": None, "save_every": None}
-        options = {"ttl": ttl, "handoff_timeout": handoff_timeout, **defaults, **options}
+        options = {"ttl": ttl, "handoff_timeout": handoff_timeout, "periodic_saves": True, **defaults, **options}
         self._client, self._options = client, (name, count, address, options)
         self._joined: tuple[_native.Shards, Router] | None = None
         self._last: _native.Shard | None = None
@@ -414,6 +429,7 @@ class Shards:
         follow: Callable[[Standby], Any] | None = None,
         load_timeout: float | None = None,
         save_every: float | None = None,
+        periodic_saves: bool = True,
     ) -> StatefulShards:
         """Gives each shard a state in memory. Enter the result instead of this object.
 
@@ -424,8 +440,10 @@ class Shards:
         `preload(number)` runs before a planned move, and `load` brings its result up to date; otherwise `preloaded` is None.
         `task(shard, state)` runs between `load` and `save`, as in `with_task`.
 
-        With `save_every`, `save` also runs at that interval in seconds while requests continue, so that a crash loses only the
-        changes since then. It must then take a consistent snapshot, and leave the state usable.
+        `save` also runs while a shard is served, if a request or the task may have changed it, so it must leave the state usable.
+        That happens every 10 s, or after 100 times the duration of the last save if that is longer, up to 5 minutes. Requests
+        wait meanwhile, and so does the task, in `shard.leaving`. With `save_every`, it runs at that interval in seconds instead,
+        and nothing waits, so it must take a consistent snapshot. With `periodic_saves=False`, a crash loses all changes since `load`.
 
         With `standbys`, 0 to 4, that many other copies run `follow(standby)` for each shard. It builds the state, keeps it
         current, calls `standby.set_ready()`, and returns it once `standby.ended()`. After a promotion, that is `preloaded`.
@@ -437,6 +455,8 @@ class Shards:
             functions["task"] = task
         if (standbys is None) != (follow is None):
             raise ValueError("standbys and follow need each other")
+        if save_every is not None and not periodic_saves:
+            raise ValueError("save_every needs periodic saves")
         if follow is not None:
             functions["follow"] = follow
         if preload is not None:
@@ -446,7 +466,7 @@ class Shards:
         for name, function in functions.items():
             check_job(function, name, "a shard")
         options = {**self._options[3], "has_task": "task" in functions, "standbys": standbys, "load_timeout": load_timeout}
-        options["save_every"] = save_every
+        options |= {"save_every": save_every, "periodic_saves": periodic_saves}
         return StatefulShards(lambda: self._client.serve_stateful_shards(*self._options[:3], options), functions)
 
     async def warm_ups(self) -> AsyncIterator[WarmUp]:

@@ -15,7 +15,11 @@ use futures::FutureExt as _;
 use quorate_client::internal::close_sessions;
 use quorate_core::MemberId;
 use quorate_node::internal::announce_stop;
-use tokio::{sync::oneshot, time::timeout};
+use tokio::{
+    runtime::{Handle, RuntimeFlavor},
+    sync::oneshot,
+    time::timeout,
+};
 use tonic::service::Routes;
 
 pub use self::{
@@ -24,13 +28,15 @@ pub use self::{
 };
 use crate::{Client, Error, background::Threads, pause::save_other_copies};
 
-/// How long a dropped node tries to release its shards and singletons. Otherwise they expire.
+/// How long a dropped node waits for its shards to be saved.
+const SAVE_MAX: Duration = Duration::from_secs(30);
+/// How long it then tries to release what it still holds. Otherwise that expires.
 const RELEASE_MAX: Duration = Duration::from_secs(1);
 
 /// A coordinator in this process. Several can run in one process.
 ///
-/// Stop it with [`Node::shutdown`]. Dropping it also stops it, but blocks the calling thread, and its
-/// shards are lost without a handoff.
+/// Stop it with [`Node::shutdown`]. Dropping it also saves its shards and stops it, but blocks the calling
+/// thread, and gives up a shard that misses its [handoff timeout](crate::ShardSet::handoff_timeout), and all after 30 s.
 pub struct Node {
     client: Client,
     /// `None` only during shutdown.
@@ -102,9 +108,18 @@ impl Node {
     /// If the cluster has no quorum without this node, the other copies of its shard sets save their
     /// shards first, and its singletons end their jobs.
     /// [`StatefulShards::stop`](crate::StatefulShards::stop) reports failed saves.
-    /// Cancelling the shutdown drops the node, so shards that are not saved yet are lost.
+    /// It waits for as long as a save can still succeed. Cancelling the shutdown drops the node, which limits that wait.
     pub async fn shutdown(mut self) {
-        self.client.background.close().await;
+        let background = &self.client.background;
+        tokio::select! {
+            biased;
+            () = background.close() => {}
+            // The node's client never reaches the cluster again.
+            _ = self.failed() => {
+                background.insisting.cancel();
+                background.close().await;
+            }
+        }
         self.is_graceful = true;
         let (stopped, wait) = oneshot::channel::<()>();
         self.stop(stopped);
@@ -128,6 +143,12 @@ impl Node {
                 if is_graceful {
                     let ends_quorum = || announce_stop(&coordinator).boxed();
                     save_other_copies(&client.background, &ends_quorum).await;
+                } else {
+                    let shard_owners = &client.background.shard_owners;
+                    client.background.insisting.cancel();
+                    shard_owners.close();
+                    // The owners report what is lost.
+                    drop(timeout(SAVE_MAX, shard_owners.wait()).await);
                 }
                 client.background.aborting.cancel();
                 let closing = async {
@@ -159,6 +180,18 @@ pub fn kill(mut node: Node) {
 
 impl Drop for Node {
     fn drop(&mut self) {
+        let background = &self.client.background;
+        let blocks_host = Handle::try_current().is_ok_and(|runtime| {
+            runtime.runtime_flavor() == RuntimeFlavor::CurrentThread
+                || (runtime.metrics().num_workers() == 1 && tokio::task::try_id().is_some())
+        });
+        let needs_stand_in =
+            blocks_host && self.running.is_some() && !background.shard_owners.is_empty();
+        let stand_in = if needs_stand_in { Threads::start(1, None).ok() } else { None };
+        if let Some(threads) = &stand_in {
+            background.stand_in.get_or_init(|| threads.handle().clone());
+        }
+
         let (stopped, wait) = std::sync::mpsc::channel::<()>();
         self.stop(stopped);
         // `recv` fails once the sender is dropped.

@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
 
-use futures::future::BoxFuture;
+use futures::{FutureExt as _, future::BoxFuture};
 use parking_lot::Mutex;
 use quorate_client::internal::resumed;
 use tokio::{sync::Notify, time::Instant};
@@ -14,13 +14,15 @@ use super::{
     Shard, ShardGuard, ShardSet, Standby,
     admission::{Admission, Permit},
     pace::Urgency,
+    refusal::is_refusal,
+    shard::Remark,
     state::AnyState,
 };
 use crate::{
     Error, JobError,
-    background::LogLimit,
+    background::{Background, LogLimit},
     host::Host,
-    user_value::{UserValue, call},
+    user_value::{UserValue, call, spawn_on},
 };
 
 pub(super) type Callback<A, T> =
@@ -42,6 +44,7 @@ pub(super) type Preloaded = Arc<Mutex<Option<AnyState>>>;
 pub(super) struct StateKeeper {
     pub(super) set: String,
     callbacks: Arc<UserValue<Callbacks>>,
+    background: Arc<Background>,
     /// Saves have their own queue, since they have a deadline.
     loads: Admission,
     saves: Admission,
@@ -58,11 +61,19 @@ pub(super) struct StateKeeper {
 impl StateKeeper {
     /// Must be called on the host's runtime.
     pub(super) fn new(set: &ShardSet, callbacks: Callbacks, host: Host) -> Self {
+        let background = set.client.background.clone();
+        let for_probe = background.clone();
+        let saver = host.clone();
+        let saver = Host(Arc::new(move || match for_probe.stand_in.get() {
+            Some(runtime) => Host::of(runtime.clone()).0(),
+            None => saver.0(),
+        }));
         Self {
             set: set.name.clone(),
+            background,
             callbacks: Arc::new(UserValue::new(callbacks)),
-            loads: Admission::new(host.clone(), set.load_timeout),
-            saves: Admission::new(host, Some(set.handoff_timeout)),
+            loads: Admission::new(host, set.load_timeout),
+            saves: Admission::new(saver, Some(set.handoff_timeout)),
             periodic_saves: tokio::sync::Mutex::default(),
             returned_at: Mutex::new(Instant::now()),
             losses: Mutex::default(),
@@ -123,17 +134,30 @@ impl StateKeeper {
         state: AnyState,
     ) -> Result<(), String> {
         let number = guard.number();
-        let saved = call(&self.callbacks, async move |it| {
+        let handle = Shard::clone(&guard);
+        let runtime = self.background.stand_in.get().unwrap_or(self.callbacks.runtime());
+        let saved = spawn_on(runtime, &self.callbacks, async move |it| {
             let _turn = guard.save_lock().lock().await;
             let shard = guard.new_handle();
-            while_owned(&shard, async { (it.save)((shard.clone(), state)).await }).await?;
+            let saved =
+                while_owned(&shard, async { (it.save)((shard.clone(), state)).await }).await;
+            if saved.as_ref().is_err_and(|error| is_refusal(&**error)) {
+                shard.say(Remark::SaveRefused);
+            }
+            saved?;
             // It may have skipped its write when it saw that.
             match shard.has_reported_end() {
                 true => Err("the shard was suspended meanwhile".into()),
                 false => Ok(()),
             }
         });
-        let saved = saved.await;
+        let saved = saved.await.unwrap_or_else(|error| {
+            // Only the end of its runtime cancels a task that is still awaited.
+            if error.is_cancelled() {
+                handle.say(Remark::SaveRefused);
+            }
+            Err(error.to_string())
+        });
         permit.finish(saved.is_ok());
         self.returned("save", number, saved)
     }

@@ -55,6 +55,8 @@ struct Queue {
     /// Invariant: no period is empty.
     unread: BTreeMap<OwnershipId, Period>,
     expects_reader: bool,
+    /// The shards whose `Leaving` the host has read, and may not have dropped.
+    saving: Vec<Shard>,
 }
 
 /// The unread events of one ownership period.
@@ -83,6 +85,13 @@ impl Events {
     /// Returns whether the host has ever asked for an event.
     pub(super) fn has_reader(&self) -> bool {
         self.subscribed.is_cancelled()
+    }
+
+    /// Returns whether the host has read a `Leaving`, and not dropped it.
+    pub(super) fn is_saving(&self) -> bool {
+        let mut queue = self.queue.lock();
+        queue.saving.retain(|shard| shard.is_guarded() && shard.partition().may_act());
+        !queue.saving.is_empty()
     }
 
     /// Makes handoffs wait briefly for a host that has not asked for an event yet.
@@ -152,6 +161,9 @@ impl Queue {
         let event = period.gained.take().map(ShardEvent::Gained).or_else(|| period.last.take());
         if period.last.is_none() {
             first.remove();
+        }
+        if let Some(ShardEvent::Leaving(guard)) = &event {
+            self.saving.push(Shard::clone(guard));
         }
         event
     }

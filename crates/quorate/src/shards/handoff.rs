@@ -27,8 +27,14 @@ use tokio::{
 use tokio_util::{sync::DropGuard, task::TaskTracker};
 
 use super::{
-    Shard, Standby, WarmUp, callbacks::Preloaded, definition::numbers, owner::Owner,
-    serving::Serving, standby::Keys, state::AnyState,
+    Shard, Standby, WarmUp,
+    callbacks::Preloaded,
+    definition::numbers,
+    owner::Owner,
+    serving::{Overrun, Serving},
+    standby::Keys,
+    state::AnyState,
+    traffic::InFlight,
 };
 
 /// The pause before a state that needs a reload, and could not be saved, is tried again.
@@ -42,6 +48,8 @@ enum Outcome {
     Interrupted {
         is_forced: bool,
     },
+    /// The requests that held up a handoff have ended.
+    CaughtUp,
     Saved(Result<(), String>),
     ReloadDue,
     /// The state is dropped.
@@ -78,6 +86,8 @@ struct Owned<'a> {
     /// Empty until all are loaded.
     serving: Vec<Serving<'a>>,
     work: Option<Work>,
+    /// The wait for the requests that have held up a handoff.
+    catching_up: Option<Work>,
 }
 
 struct Incoming {
@@ -228,9 +238,20 @@ impl<'a> Hosting<'a> {
                 lifecycle.failed(&id, owned.epoch, &error, now)
             }
             (Outcome::Interrupted { is_forced }, Some(owned)) => {
-                let saves = try_join_all(owned.serving.iter_mut().map(|it| it.save(is_forced)));
+                let overrun = overrun(lifecycle, is_forced);
+                let requests: Vec<_> = owned.serving.iter().map(Serving::requests).collect();
+                if overrun == Overrun::Stay && !requests.iter().all(InFlight::is_empty) {
+                    tracing::warn!(shard = %id, "a request has outlasted the handoff timeout; the shard stays until it has ended");
+                    lifecycle.held_up(&id, owned.epoch, now);
+                    let ended = join_all(requests.into_iter().map(InFlight::ended));
+                    let work = self.start(&id, ended.map(|_| Outcome::CaughtUp));
+                    self.owned.entry(id).and_modify(|owned| owned.catching_up = Some(work));
+                    return;
+                }
+                let saves = try_join_all(owned.serving.iter_mut().map(|it| it.save(overrun)));
                 self.proceed(id, saves.map(|it| Outcome::Saved(it.map(drop))));
             }
+            (Outcome::CaughtUp, Some(owned)) => lifecycle.caught_up(&id, owned.epoch, now),
             (Outcome::Saved(Ok(())), Some(owned)) => {
                 if let Some(doubt) = owned.serving.iter().find_map(Serving::doubt) {
                     lifecycle.state_lost(&id, doubt);
@@ -270,7 +291,8 @@ impl<'a> Hosting<'a> {
                     .boxed()
             }
             (Step::Save { is_forced }, Some(owned)) => {
-                let ended = join_all(owned.serving.iter_mut().map(|it| it.interrupt(is_forced)));
+                let overrun = overrun(lifecycle, is_forced);
+                let ended = join_all(owned.serving.iter_mut().map(|it| it.interrupt(overrun)));
                 ended.map(move |_| Outcome::Interrupted { is_forced }).boxed()
             }
             (Step::GiveUp, Some(owned)) if !owned.serving.iter().all(Serving::is_handed_off) => {
@@ -339,6 +361,7 @@ impl<'a> Hosting<'a> {
             preloaded,
             serving: Vec::new(),
             work: Some(work),
+            catching_up: None,
         };
         self.owned.insert(id.clone(), owned);
     }
@@ -428,5 +451,13 @@ impl<'a> Hosting<'a> {
         let (work, handle) = abortable(work.map(|outcome| Done(id, outcome)).boxed());
         self.work.push(work);
         Work(handle)
+    }
+}
+
+fn overrun(lifecycle: &Lifecycle, is_forced: bool) -> Overrun {
+    match (is_forced, lifecycle.is_stopping()) {
+        (true, _) => Overrun::Force,
+        (false, true) => Overrun::Wait,
+        (false, false) => Overrun::Stay,
     }
 }

@@ -1,4 +1,4 @@
-//! Runs the host's task for one owned shard, and restarts it after an error.
+//! Runs the host's task for one owned shard, and restarts it after an error, or after a save for which it has returned.
 
 use std::{sync::Arc, time::Duration};
 
@@ -22,17 +22,31 @@ pub(super) type Job = Arc<UserValue<Task>>;
 pub(super) async fn supervise(job: Job, shard: ShardGuard) {
     let mut errors: Vec<Instant> = Vec::new();
     while !shard.is_leaving() {
+        let running = tokio::select! {
+            biased;
+            () = shard.leaving() => return,
+            running = shard.task_gate().start() => running,
+        };
         let guard = shard.guard(shard.state.clone());
         let run = call(&job, async move |task| {
             let guard = guard.held_by_current_task();
-            task((Shard::clone(&guard), guard.state.clone())).await
+            let work = task((guard.handle_for_task(), guard.state.clone()));
+            guard.task_gate().run(work).await
         });
         let ended = tokio::select! {
             biased;
-            () = shard.ended() => return,
+            () = shard.ended() => Ok(()),
             ended = run => ended,
         };
-        let Err(error) = ended else { return };
+        shard.traffic().note_change();
+        drop(running);
+
+        let Err(error) = ended else {
+            if shard.task_gate().was_told() {
+                continue;
+            }
+            return;
+        };
         tracing::error!(shard = %shard.partition().id(), %error, "the shard's task failed");
         errors.retain(|at| at.elapsed() < WINDOW);
         errors.push(Instant::now());

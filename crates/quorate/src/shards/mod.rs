@@ -21,6 +21,7 @@ pub(crate) mod metrics;
 mod owner;
 mod pace;
 mod periodic;
+pub(crate) mod refusal;
 pub(crate) mod router;
 pub(crate) mod served;
 mod serving;
@@ -29,6 +30,8 @@ mod standby;
 mod state;
 pub(crate) mod stateful;
 mod table;
+mod task_gate;
+mod traffic;
 mod warm_up;
 
 use std::{ops::RangeInclusive, sync::Arc, time::Duration};
@@ -50,7 +53,7 @@ use self::{
     definition::{CopyOptions, Definition, define},
     events::Events,
     owner::Owner,
-    periodic::PeriodicSaves,
+    periodic::{PeriodicSaves, Schedule},
     served::ServedSet,
     shard::Inbox,
 };
@@ -85,8 +88,9 @@ impl Client {
             name,
             count,
             handoff_timeout: HANDOFF_TIMEOUT,
+            force_stop_after: None,
             load_timeout: None,
-            save_interval: None,
+            saves: Some(Schedule::AfterChanges),
             copy: CopyOptions::default(),
             ownership: OwnershipOptions::default(),
             task: None,
@@ -103,8 +107,9 @@ pub struct ShardSet {
     name: String,
     count: u32,
     handoff_timeout: Duration,
+    force_stop_after: Option<Duration>,
     load_timeout: Option<Duration>,
-    save_interval: Option<Duration>,
+    saves: Option<Schedule>,
     copy: CopyOptions,
     ownership: OwnershipOptions,
     task: Option<job::Task>,
@@ -119,13 +124,19 @@ impl std::fmt::Debug for ShardSet {
 }
 
 impl ShardSet {
-    /// Sets how long a moving shard waits for its requests, and then for its `Leaving` guard or `save`. The
+    /// Sets how long a moving shard waits for its requests, and then for its `save`, or for the host to read its `Leaving`. The
     /// second wait restarts whenever the host reads an event or finishes another shard. The default is 10 s.
     ///
-    /// After that, a shard [with state](ShardSet::with_state) is served again, unless this copy stops or has given it
-    /// back. Any other shard is released anyway.
+    /// If a request or `save` takes longer, the shard is served again and moves later. A stop waits for them instead.
     pub fn handoff_timeout(self, timeout: Duration) -> Self {
         Self { handoff_timeout: timeout, ..self }
+    }
+
+    /// Limits how long a stop waits for requests, saves and the cluster. After this time, each remaining step gets one more
+    /// [handoff timeout](ShardSet::handoff_timeout). Then the shard is released even if a request still runs, and state that is not
+    /// saved is lost. By default, a stop waits for as long as a save can still succeed.
+    pub fn force_stop_after(self, limit: Duration) -> Self {
+        Self { force_stop_after: Some(limit), ..self }
     }
 
     /// Names this copy, so that it gets its shards back after a restart at another address. The default is the address.
@@ -235,7 +246,8 @@ impl ShardSet {
         if background.closing.is_cancelled() {
             return Err(Error::Stopped);
         }
-        if self.save_interval.is_some_and(|interval| !SAVE_INTERVALS.contains(&interval)) {
+        if matches!(self.saves, Some(Schedule::Every(interval)) if !SAVE_INTERVALS.contains(&interval))
+        {
             return Err(Error::Invalid(
                 "save_every must be between a millisecond and a day".to_owned(),
             ));
@@ -262,9 +274,13 @@ impl ShardSet {
             table: router.table().clone(),
             timeout: self.handoff_timeout.saturating_mul(2).saturating_add(self.client.session_ttl),
         };
-        let periodic_saves = state.clone().zip(self.save_interval).map(|(keeper, interval)| {
-            PeriodicSaves { keeper, interval, overdue_after: self.handoff_timeout }
-        });
+        let periodic_saves =
+            state.clone().zip(self.saves).map(|(keeper, schedule)| PeriodicSaves {
+                keeper,
+                table: router.table().clone(),
+                schedule,
+                overdue_after: self.handoff_timeout,
+            });
         let owner = Owner {
             state,
             periodic_saves,
@@ -282,10 +298,12 @@ impl ShardSet {
             worker,
             profile,
             handoff_timeout: self.handoff_timeout,
+            force_stop_after: self.force_stop_after,
             load_timeout: self.load_timeout,
             table: router.table().clone(),
             events: events.clone(),
             stop: stop.clone(),
+            _running: background.shard_owners.token(),
         };
         let (registered, registration) = oneshot::channel();
         let task = background
@@ -388,7 +406,8 @@ impl Shards {
         self.stop.cancel();
     }
 
-    /// Leaves the set without further events, also for its clones. Returns when the shards are released.
+    /// Leaves the set without further events, also for its clones. Returns when the shards are released, so drop your own
+    /// guards first.
     pub async fn leave(self) {
         self.stop.cancel();
         self.events.0.unsubscribe();

@@ -1,6 +1,6 @@
 //! The background task that owns this copy's shards.
 //!
-//! Invariant: a shard is released only when it has no guards, or after the handoff timeout, and
+//! Invariant: a shard is released only when it has no guards, or its handoff was forced, and
 //! `is_owned` is false by then.
 
 use std::{sync::Arc, time::Duration};
@@ -13,9 +13,9 @@ use quorate_client::{
 use quorate_core::Name;
 use tokio::{
     sync::{mpsc, oneshot, watch},
-    time::{Instant, timeout},
+    time::{Instant, sleep, timeout},
 };
-use tokio_util::sync::CancellationToken;
+use tokio_util::{sync::CancellationToken, task::task_tracker::TaskTrackerToken};
 
 use super::{
     WarmUps,
@@ -48,6 +48,7 @@ pub(super) struct Owner {
     pub(super) worker: Name,
     pub(super) profile: WorkerProfile,
     pub(super) handoff_timeout: Duration,
+    pub(super) force_stop_after: Option<Duration>,
     pub(super) load_timeout: Option<Duration>,
     /// The set's options when this copy started.
     pub(super) options: OwnershipOptions,
@@ -65,6 +66,8 @@ pub(super) struct Owner {
     /// Invariant: held until no shard of this task is owned.
     pub(super) lock: Option<Arc<RunLock>>,
     pub(super) stop: CancellationToken,
+    /// A node that is dropped waits for it.
+    pub(super) _running: TaskTrackerToken,
 }
 
 impl Owner {
@@ -88,6 +91,7 @@ impl Owner {
             tokio::select! {
                 biased;
                 () = self.client.background.aborting.cancelled() => {}
+                () = self.until_stranded() => {}
                 () = self.until_blocked() => {
                     tracing::warn!(%set, blocked = ?ttl, "the host is blocked; giving up its shards");
                 }
@@ -116,9 +120,21 @@ impl Owner {
     }
 
     /// Makes a copy unready that is denied, or finds another cluster than its own, and lets its routers say why.
-    fn note_failure(&self, error: &quorate_client::Error) {
-        if is_denial(error) || error.reason() == Some(Reason::WrongCluster) {
+    /// Returns whether it was such an error.
+    fn note_failure(&self, error: &quorate_client::Error) -> bool {
+        let is_denied = is_denial(error) || error.reason() == Some(Reason::WrongCluster);
+        if is_denied {
             self.table.note_denial(error.message());
+        }
+        is_denied
+    }
+
+    /// Completes if the drop of a node blocks the host, and nothing can be saved without the host.
+    async fn until_stranded(&self) {
+        let background = &self.client.background;
+        background.insisting.cancelled().await;
+        if self.state.is_some() || background.stand_in.get().is_none() {
+            std::future::pending().await
         }
     }
 
@@ -128,16 +144,15 @@ impl Owner {
     }
 
     /// Completes when the host has been blocked for the TTL. Its state is given up only if that gets the shards served: not
-    /// while it works through its callbacks, and not without a successor.
+    /// while it works through its callbacks, and not without a successor. A stop waits for it, since a save may be what blocks it.
     async fn until_blocked(&self) {
         let ttl = self.client.session_ttl;
         loop {
             self.host.blocked(ttl).await;
-            if self
-                .state
-                .as_ref()
-                .is_none_or(|it| it.idle_time() >= ttl && self.table.has_successor())
-            {
+            let is_stuck = |keeper: &Arc<StateKeeper>| {
+                keeper.idle_time() >= ttl && self.table.has_successor() && !self.stop.is_cancelled()
+            };
+            if self.state.as_ref().is_none_or(is_stuck) {
                 return;
             }
             tracing::warn!(set = %self.definition.name, blocked = ?ttl, "the program's event loop is blocked");
@@ -184,6 +199,8 @@ impl<'a> Term<'a> {
             keeps_standbys: owner.state.as_ref().is_some_and(|it| it.can_follow()),
             expects_standbys: owner.options.standbys > 0,
             keeps_state: owner.state.is_some(),
+            awaits_work: true,
+            force_stop_after: owner.force_stop_after,
             load_timeout: owner.load_timeout,
             handoff_timeout: owner.handoff_timeout,
             stop_warm_up: owner
@@ -223,6 +240,11 @@ impl<'a> Term<'a> {
             if is_paused {
                 holder.lifecycle.hurry(Instant::now());
             }
+            // A host that saves its state itself is at work for as long as it holds a `Leaving`.
+            let is_saving = owner.events.is_saving() && !holder.lifecycle.insists();
+            if is_saving {
+                holder.lifecycle.progressed(Instant::now());
+            }
             hosting.obey(holder);
             owner.table.set_ready(*is_leaving || holder.lifecycle.is_ready());
             if holder.lifecycle.is_finished() {
@@ -236,6 +258,11 @@ impl<'a> Term<'a> {
                     owner.table.set_has_left(true);
                     holder.stop();
                 }
+                () = owner.client.background.insisting.cancelled(), if !holder.lifecycle.insists() => {
+                    owner.stop.cancel();
+                    holder.insist();
+                }
+                () = sleep(owner.handoff_timeout / 2), if is_saving => {}
                 () = owner.until_paused_is(true), if !is_paused => {
                     if !std::mem::replace(is_leaving, true) {
                         tracing::warn!(%set, "a stopping node ends the quorum; handing off all shards until it is back");
@@ -248,15 +275,23 @@ impl<'a> Term<'a> {
                     Remark::GiveBack(error) => holder.lifecycle.give_back(it.id(), it.epoch(), &error, Instant::now()),
                     Remark::TaskFailed(error) => holder.lifecycle.task_failed(it.id(), it.epoch(), &error, Instant::now()),
                     Remark::PeriodicSaveFailed(error) => holder.lifecycle.periodic_save_failed(it.id(), it.epoch(), &error),
+                    Remark::SaveRefused => holder.lifecycle.save_refused(it.id(), it.epoch(), Instant::now()),
                     Remark::Closed => holder.lifecycle.reload(it.id(), it.epoch(), Instant::now()),
                     Remark::Lagging(standby) => holder.lifecycle.standby_lags(it.id(), it.epoch(), &standby),
                 },
                 () = owner.events.read.notified() => holder.lifecycle.progressed(Instant::now()),
-                advanced = holder.advance(true) => match advanced.inspect_err(|it| owner.note_failure(it)) {
+                advanced = holder.advance(true) => if let Err(error) = advanced {
+                    let is_denied = owner.note_failure(&error);
                     // Without a session, the worker has no shards left.
-                    Err(_) if holder.session().is_none() && Successor::seen_by(&clients.control).is_some() => return,
-                    Err(error) if log.is_due() => tracing::warn!(%set, %error, "cannot take shards; retrying"),
-                    _ => {}
+                    if holder.session().is_none() && Successor::seen_by(&clients.control).is_some() {
+                        return;
+                    }
+                    if is_denied && is_stopped {
+                        holder.insist();
+                    }
+                    if log.is_due() {
+                        tracing::warn!(%set, %error, "cannot take shards; retrying");
+                    }
                 },
             }
         }

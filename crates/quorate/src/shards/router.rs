@@ -66,7 +66,7 @@ impl Router {
         self.0.table.number(hash(key.as_ref()))
     }
 
-    /// Returns where a key is served, or `None` if its shard has no owner or is moving.
+    /// Returns where a key is served, or `None` if its shard has no owner, is moving, or pauses for a periodic save.
     #[must_use]
     pub fn try_route(&self, key: impl AsRef<[u8]>) -> Option<Route> {
         self.0.table.route(hash(key.as_ref()), &[])
@@ -74,12 +74,22 @@ impl Router {
 
     /// Returns the guard of a shard by its number, if this process serves it. Keep it while you work on the shard: a
     /// handoff waits for it.
+    ///
+    /// It also returns `None` while a shard with state pauses for a periodic save. [`Router::wait_for_guard`] waits for that.
     #[must_use]
     pub fn guard(&self, number: u32) -> Option<ShardGuard> {
-        self.0.table.guard(number)
+        self.0.table.guard(number, &[])
     }
 
-    /// Returns where a key is served. Waits while its shard has no owner or is moving.
+    /// Like [`Router::guard`], but waits while the shard pauses for a periodic save.
+    pub async fn wait_for_guard(&self, number: u32) -> Option<ShardGuard> {
+        match self.guard(number) {
+            Some(guard) => Some(guard),
+            None => guard_holding(self, number, &self.0.table.held_by_current_task()).await,
+        }
+    }
+
+    /// Returns where a key is served. Waits while its shard has no owner, is moving, or pauses for a periodic save.
     ///
     /// A request that holds a guard should route further keys in the same task. It then does not wait for a handoff that
     /// waits for it.
@@ -172,4 +182,17 @@ impl Router {
 /// Fails like [`Router::route`].
 pub async fn route_holding(router: &Router, key: &[u8], held: &[Shard]) -> Result<Route, Error> {
     router.wait_for_route(hash(key), held).await
+}
+
+/// Like [`Router::wait_for_guard`], for a request that is no tokio task and has guards of the `held` shards.
+pub async fn guard_holding(router: &Router, number: u32, held: &[Shard]) -> Option<ShardGuard> {
+    let table = &router.0.table;
+    loop {
+        let changed = table.changed();
+        let guard = table.guard(number, held);
+        if guard.is_some() || !table.serves(number) {
+            return guard;
+        }
+        changed.await;
+    }
 }

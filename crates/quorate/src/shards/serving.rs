@@ -1,19 +1,33 @@
 //! One loaded shard: its entry in the routing table, its task and its saves.
 //!
 //! Invariant: a save that was given up keeps running, and holds a guard. So the next handoff waits for it as for a request,
-//! and its write cannot overtake a later one. It is cancelled only if the state would otherwise be lost.
+//! and its write cannot overtake a later one. It is cancelled only if the handoff is forced.
 
 use std::time::Duration;
 
 use futures::{FutureExt as _, future::BoxFuture};
 use quorate_platform::task;
-use tokio::{sync::oneshot, time::timeout};
+use tokio::{
+    sync::oneshot,
+    time::{Instant, timeout},
+};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{Shard, job::supervise, owner::Owner, state::AnyState};
+use super::{Shard, job::supervise, owner::Owner, state::AnyState, traffic::InFlight};
 
 /// How long cancelled work may take to drop its guards.
 const CANCEL_MAX: Duration = Duration::from_secs(1);
+
+/// What a handoff does about work that has outlasted its timeout.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Overrun {
+    /// The shard is served again.
+    Stay,
+    /// A stop waits for the work.
+    Wait,
+    /// The shard leaves all the same.
+    Force,
+}
 
 /// A shard that requests could reach. Dropping it reports how the ownership ended.
 pub(super) struct Serving<'a> {
@@ -25,6 +39,10 @@ pub(super) struct Serving<'a> {
     task: Option<AbortOnDropHandle<()>>,
     save: Option<AbortOnDropHandle<()>>,
     periodic_saves: Option<AbortOnDropHandle<()>>,
+    /// Whether a stop has failed the requests that wait for a route.
+    has_interrupted: bool,
+    /// When a stop last saved it beside work that it waits for.
+    interim_save_at: Option<Instant>,
     /// Why a save that succeeds may still be incomplete.
     doubt: Option<&'static str>,
     /// Why the shard is lost if it ends now. `None` once it is handed off.
@@ -41,6 +59,8 @@ impl<'a> Serving<'a> {
             task: None,
             save: None,
             periodic_saves: None,
+            has_interrupted: false,
+            interim_save_at: None,
             doubt: None,
             loss: Some("the ownership ended without a handoff".to_owned()),
         };
@@ -109,15 +129,16 @@ impl<'a> Serving<'a> {
     }
 
     /// Cancels what still keeps the state from being saved. The future gives it a moment to end.
-    pub(super) fn interrupt(&mut self, is_forced: bool) -> impl Future<Output = ()> + use<> {
+    pub(super) fn interrupt(&mut self, overrun: Overrun) -> impl Future<Output = ()> + use<> {
         let shard = self.shard.clone();
-        self.owner.table.withdraw(&shard);
-        let is_late = shard.is_guarded() && self.state.is_some();
+        let is_late = shard.is_guarded();
         let cancels_task = is_late && self.task.take().is_some_and(|it| !it.is_finished());
         if cancels_task {
             tracing::warn!(shard = %shard.partition().id(), "cancelling a task that did not return after `leaving`");
         }
-        if is_late && is_forced {
+
+        let cancels_saves = is_late && overrun == Overrun::Force && self.state.is_some();
+        if cancels_saves {
             if self.is_saving() {
                 self.doubt = Some(
                     "an earlier save hung and was cancelled, and its write may still replace the last one",
@@ -125,38 +146,68 @@ impl<'a> Serving<'a> {
             }
             self.save = None;
             self.periodic_saves = None;
+        }
+
+        // The overdue request may itself be waiting for this handoff.
+        let interrupts =
+            overrun != Overrun::Stay && !self.has_interrupted && !self.requests().is_empty();
+        if interrupts {
+            self.has_interrupted = true;
             self.owner.table.interrupted.notify_waiters();
         }
+
         let limit = CANCEL_MAX.min(self.owner.handoff_timeout / 2);
         async move {
-            if cancels_task || is_late && is_forced {
+            if cancels_task || cancels_saves || interrupts {
                 drop(timeout(limit, shard.unguarded()).await);
             }
         }
     }
 
+    pub(super) fn requests(&self) -> InFlight {
+        self.shard.traffic().in_flight()
+    }
+
     /// Starts `save`, or has the host read and drop `Leaving`.
-    pub(super) fn save(&mut self, is_forced: bool) -> BoxFuture<'a, Result<(), String>> {
-        let is_idle = !self.shard.is_guarded();
-        if !is_idle && !is_forced {
-            let cause = match self.is_saving() {
-                true => "an earlier save has not returned",
-                false => "a request or task still holds it after the handoff timeout",
-            };
-            return std::future::ready(Err(self.warn(cause))).boxed();
-        } else if !is_idle {
-            // A stuck request must not cost the changes of all others, so the state is saved regardless.
-            self.doubt.get_or_insert("it was saved while a request still held it, or its task, so their last changes may be missing");
+    pub(super) fn save(&mut self, overrun: Overrun) -> BoxFuture<'a, Result<(), String>> {
+        // Until then, a request that is waited for may route further keys.
+        if overrun == Overrun::Force || !self.shard.is_guarded() {
+            self.owner.table.withdraw(&self.shard);
+        }
+        if !self.shard.is_guarded() {
+            return self.start_save();
         }
 
+        if overrun == Overrun::Force {
+            // A stuck request must not cost the changes of all others, so the state is saved regardless.
+            self.doubt.get_or_insert("it was saved while a request still held it, or its task, so their last changes may be missing");
+            return if self.state.is_some() { self.start_save() } else { async { Ok(()) }.boxed() };
+        }
+        if self.is_saving() {
+            return std::future::ready(Err(self.warn("an earlier save has not returned"))).boxed();
+        }
+
+        let cause = self.warn("a request or task still holds it after the handoff timeout");
+        // The process may be killed before the work ends.
+        let is_due =
+            self.interim_save_at.is_none_or(|at| at.elapsed() >= self.owner.handoff_timeout);
+        if overrun == Overrun::Wait && is_due {
+            self.interim_save_at = Some(Instant::now());
+            tracing::warn!(shard = %self.shard.partition().id(), "the stop is waiting for a request or task that holds the shard");
+            if self.owner.periodic_saves.is_some() {
+                return self.start_save().map(|saved| saved.and(Err(cause))).boxed();
+            }
+        }
+        std::future::ready(Err(cause)).boxed()
+    }
+
+    fn start_save(&mut self) -> BoxFuture<'a, Result<(), String>> {
         let owner = self.owner;
         let shard = self.shard.clone();
         let Some((keeper, state)) = owner.state.clone().zip(self.state.clone()) else {
             return Box::pin(async move {
-                if is_idle {
-                    owner.events.leaving(&shard).await;
-                    shard.unguarded().await;
-                }
+                owner.events.leaving(&shard).await;
+                shard.unguarded().await;
                 Ok(())
             });
         };
@@ -182,7 +233,7 @@ impl<'a> Serving<'a> {
         self.loss = self.doubt.map(str::to_owned);
         self.periodic_saves = None;
         let dropped = self.state.take().filter(|_| self.doubt.is_none()).map(|it| it.dropped());
-        futures::future::OptionFuture::from(dropped).map(drop)
+        timeout(self.owner.handoff_timeout, futures::future::OptionFuture::from(dropped)).map(drop)
     }
 
     /// Records why it ends, unless it is handed off already.

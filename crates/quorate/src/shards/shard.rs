@@ -27,7 +27,12 @@ use tokio::{
 };
 use tokio_util::task::{TaskTracker, task_tracker::TaskTrackerToken};
 
-use super::{standby::Keys, state::AnyState};
+use super::{
+    standby::Keys,
+    state::AnyState,
+    task_gate::TaskGate,
+    traffic::{Entrant, Traffic},
+};
 
 /// A shard that this process owns, or owned, in one epoch. Cheap to clone. Holding one does not delay
 /// a handoff; a [`ShardGuard`] does.
@@ -37,8 +42,17 @@ pub struct Shard(Arc<Handle>);
 struct Handle {
     state: Arc<State>,
     has_ended: watch::Sender<bool>,
-    /// Whether `load` got it, so that the shard's state may depend on it.
-    is_first: bool,
+    user: User,
+}
+
+/// Who got a handle.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum User {
+    /// The shard's state may depend on it.
+    Load,
+    /// A save may ask it to rest.
+    Task,
+    Other,
 }
 
 /// A task. `None` stands for all code outside of tasks.
@@ -49,6 +63,8 @@ struct State {
     partition: OwnedPartition,
     client: Client,
     guards: TaskTracker,
+    traffic: Arc<Traffic>,
+    task_gate: TaskGate,
     /// How many of the guards each task has routed to.
     holders: Mutex<BTreeMap<Holder, usize>>,
     save_lock: Arc<tokio::sync::Mutex<()>>,
@@ -79,6 +95,8 @@ pub(super) enum Remark {
     TaskFailed(String),
     /// Its periodic saves keep failing with this error.
     PeriodicSaveFailed(String),
+    /// Its save has failed in a way that no retry can change.
+    SaveRefused,
     /// Its state has taken a suspension for the end of the ownership.
     Closed,
 }
@@ -89,6 +107,8 @@ pub struct ShardGuard {
     shard: Shard,
     pub(super) state: Option<AnyState>,
     holder: Option<Holder>,
+    /// Set for a request.
+    request: Option<TaskTrackerToken>,
     _token: TaskTrackerToken,
 }
 
@@ -103,6 +123,8 @@ impl Shard {
             partition,
             client,
             guards,
+            traffic: Arc::default(),
+            task_gate: TaskGate::default(),
             holders: Mutex::default(),
             save_lock: Arc::default(),
             loaded_in,
@@ -122,6 +144,8 @@ impl Shard {
             partition,
             client: old.client.clone(),
             guards: old.guards.clone(),
+            traffic: old.traffic.clone(),
+            task_gate: old.task_gate.clone(),
             holders: Mutex::default(),
             save_lock: old.save_lock.clone(),
             loaded_in: old.loaded_in,
@@ -136,7 +160,7 @@ impl Shard {
         Self(Arc::new(Handle {
             state: Arc::new(state),
             has_ended: watch::Sender::new(false),
-            is_first: true,
+            user: User::Load,
         }))
     }
 
@@ -148,13 +172,19 @@ impl Shard {
     /// Returns another handle of the same epoch.
     pub(super) fn new_handle(&self) -> Self {
         let state = self.0.state.clone();
-        Self(Arc::new(Handle { state, has_ended: watch::Sender::new(false), is_first: false }))
+        Self(Arc::new(Handle { state, has_ended: watch::Sender::new(false), user: User::Other }))
+    }
+
+    /// Returns a handle for the shard's task, which ends together with this one.
+    pub(super) fn handle_for_task(&self) -> Self {
+        let state = self.0.state.clone();
+        Self(Arc::new(Handle { state, has_ended: self.0.has_ended.clone(), user: User::Task }))
     }
 
     /// Makes this handle report that the shard is not owned, for good.
     pub(super) fn end_handle(&self) {
         let is_news = !self.0.has_ended.send_replace(true);
-        if is_news && self.0.is_first && !has_ended(self.partition()) {
+        if is_news && self.0.user == User::Load && !has_ended(self.partition()) {
             self.say(Remark::Closed);
         }
     }
@@ -232,19 +262,30 @@ impl Shard {
 
     /// Returns whether the shard's handoff has begun, or its ownership has ended. It turns false again if the move is
     /// cancelled.
+    ///
+    /// For the shard's task, it is also true while a default periodic save waits for the task. The task then starts again after
+    /// the save.
     #[must_use]
     pub fn is_leaving(&self) -> bool {
+        self.is_handing_off() || (self.0.user == User::Task && self.task_gate().tells_to_return())
+    }
+
+    pub(super) fn is_handing_off(&self) -> bool {
         *self.0.state.is_leaving.borrow() || !self.is_owned()
     }
 
-    /// Waits until [`Shard::is_leaving`] is true. Work that holds a [`ShardGuard`] should then finish: fenced writes
-    /// succeed until it has. Cancel-safe.
+    /// Waits until the shard's handoff has begun, or its ownership has ended. Work that holds a [`ShardGuard`] should then
+    /// finish: fenced writes succeed until it has. Cancel-safe.
+    ///
+    /// Default periodic saves run while the shard's task waits here, and hold it until they end. If one holds it up for more than
+    /// a second, this completes, and the task starts again after the save.
     pub async fn leaving(&self) {
         let mut is_leaving = self.0.state.is_leaving.subscribe();
         tokio::select! {
             biased;
             _ = is_leaving.wait_for(|it| *it) => {}
             () = self.ended() => {}
+            () = self.task_gate().rest(), if self.0.user == User::Task => {}
         }
     }
 
@@ -311,13 +352,25 @@ impl Shard {
     }
 
     pub(super) fn guard(&self, state: Option<AnyState>) -> ShardGuard {
-        ShardGuard { shard: self.clone(), state, holder: None, _token: self.0.state.guards.token() }
+        let _token = self.0.state.guards.token();
+        ShardGuard { shard: self.clone(), state, holder: None, request: None, _token }
     }
 
-    /// Returns the guard of a routed request.
-    pub(super) fn admit(&self, state: Option<AnyState>) -> ShardGuard {
+    /// Returns the guard of a routed request, or `None` if that must wait for a save.
+    pub(super) fn admit(&self, state: Option<AnyState>, entrant: Entrant) -> Option<ShardGuard> {
+        let request = self.traffic().enter(entrant)?;
         self.0.state.was_routed.store(true, Ordering::Relaxed);
-        self.guard(state).held_by_current_task()
+        let mut guard = self.guard(state);
+        guard.request = Some(request);
+        Some(guard)
+    }
+
+    pub(super) fn traffic(&self) -> &Traffic {
+        &self.0.state.traffic
+    }
+
+    pub(super) fn task_gate(&self) -> &TaskGate {
+        &self.0.state.task_gate
     }
 
     pub(super) fn is_held_by_current_task(&self) -> bool {
@@ -366,6 +419,13 @@ pub fn loaded_in(shard: &Shard) -> Epoch {
 /// Waits until a shard's lease has run out or its epoch has ended. Unlike [`Shard::ended`], it does not end the handle.
 pub async fn lease_ends(shard: &Shard) {
     shard.partition().ended().await;
+}
+
+/// Waits until no save holds the shard's task, if this is its handle. For a task that is no future of this crate.
+pub async fn task_released(shard: &Shard) {
+    if shard.0.user == User::Task {
+        shard.task_gate().released().await;
+    }
 }
 
 impl ShardGuard {

@@ -10,6 +10,7 @@ use futures::{FutureExt as _, TryFutureExt as _};
 use super::{
     Router, Shard, ShardGuard, ShardSet, Shards, Standby,
     callbacks::{Callbacks, StateKeeper},
+    periodic::Schedule,
     state::AnyState,
 };
 use crate::{
@@ -44,7 +45,12 @@ impl ShardSet {
     ///
     /// `load` runs after the grant, and requests wait for it. Its second argument is the result of
     /// [`StatefulShardSet::warm_up`] or [`StatefulShardSet::standbys`], if any. `save` runs after the shard's last request and before
-    /// its release, within the [handoff timeout](ShardSet::handoff_timeout).
+    /// its release.
+    ///
+    /// `save` also runs while a shard is served, if a request or its task may have changed it, so it must leave the state usable.
+    /// That happens every 10 s, or after 100 times the duration of the last save if that is longer, up to 5 minutes. The shard's
+    /// requests and its task pause meanwhile. See [`StatefulShardSet::save_every`] and
+    /// [`StatefulShardSet::without_periodic_saves`].
     pub fn with_state<S, Load, Save>(
         self,
         load: impl Fn(Shard, Option<S>) -> Load + Send + Sync + 'static,
@@ -126,17 +132,24 @@ impl<S: Send + Sync + 'static> StatefulShardSet<S> {
         self
     }
 
-    /// Also calls `save` at this interval while a shard is served, so that a crash loses only the changes since then. By
-    /// default, a shard is saved only when it moves or its copy stops.
+    /// Calls `save` at this interval while a shard is served, whether or not it has changed, instead of the default periodic saves.
     ///
-    /// Requests continue during a periodic save, so `save` must take a consistent snapshot, and leave the state usable. A save
+    /// Requests and the task continue during such a save, so `save` must take a consistent snapshot, and leave the state usable. A save
     /// that fails is retried and raises an alert, and the shard stays served. Two saves of one shard never run concurrently.
     pub fn save_every(mut self, interval: Duration) -> Self {
-        self.set.save_interval = Some(interval);
+        self.set.saves = Some(Schedule::Every(interval));
         self
     }
 
-    /// Like [`ShardSet::with_task`], with the shard's state. The task starts after `load`, and ends before `save`.
+    /// Calls `save` only when a shard moves or its copy stops. A crash then loses every change since `load`, so this is for a
+    /// cache, or for state whose changes are stored in another way.
+    pub fn without_periodic_saves(mut self) -> Self {
+        self.set.saves = None;
+        self
+    }
+
+    /// Like [`ShardSet::with_task`], with the shard's state. The task starts after `load`, and ends before the handoff's
+    /// `save`. Default periodic saves run while it waits in [`Shard::leaving`].
     pub fn with_task<Task>(
         mut self,
         task: impl Fn(Shard, Arc<S>) -> Task + Send + Sync + 'static,
@@ -187,7 +200,7 @@ impl<S: 'static> StatefulShards<S> {
     }
 
     /// Returns whether a deploy may count on this copy. It is false until its first shards are loaded, or the cluster says that
-    /// it is owed none. It is also false while it cannot load any, and while its tasks fail and those of other copies do not.
+    /// it is owed none. It is also false while it is cut off from the cluster, while it cannot load any, and while its tasks fail and those of other copies do not.
     /// [`Client::is_ready`](crate::Client::is_ready) includes it.
     #[must_use]
     pub fn is_ready(&self) -> bool {
@@ -208,6 +221,9 @@ impl<S: 'static> StatefulShards<S> {
 
     /// Saves and releases all shards, and leaves the set. The router keeps working. After
     /// `Node::shutdown` or [`Client::close`](crate::Client::close), it only returns their result.
+    ///
+    /// It waits for every request, so drop your own guards first. It also waits out slow saves, failing saves and outages, unless
+    /// the cluster refuses a save for good or gives the shard to another copy. See [`ShardSet::force_stop_after`].
     ///
     /// # Errors
     /// Fails with [`Error::StateLost`] if any shard was not saved, now or earlier, unless

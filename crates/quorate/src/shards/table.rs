@@ -18,7 +18,7 @@ use tokio::{
     time::Instant,
 };
 
-use super::{Route, Shard, ShardGuard, state::AnyState};
+use super::{Route, Shard, ShardGuard, state::AnyState, traffic::Entrant};
 
 const PAGE_SLOTS: u32 = 64;
 
@@ -64,6 +64,13 @@ impl Slot {
     fn served(&self) -> Option<&Shard> {
         self.local.as_ref().filter(|it| !self.is_draining && it.is_owned())
     }
+
+    /// Admits a request that has `held` guards, unless it must wait for a save of the shard.
+    fn admit(&self, shard: &Shard, held: &[Shard]) -> Option<ShardGuard> {
+        let is_awaited = held.iter().any(|held| held.traffic().is_paused() && held.is_guarded());
+        let entrant = if is_awaited { Entrant::Awaited } else { Entrant::New };
+        shard.admit(self.state.clone(), entrant).map(ShardGuard::held_by_current_task)
+    }
 }
 
 impl Table {
@@ -88,7 +95,7 @@ impl Table {
         self.slot(number).and_then(|slot| slot.read().parent).unwrap_or(number)
     }
 
-    /// Returns the route of the keys with this hash, or `None` if their shard has no owner or is moving.
+    /// Returns the route of the keys with this hash, or `None` if their shard has no owner, is moving, or pauses for a save.
     ///
     /// A request that has `held` guards of a leaving shard is still admitted to a draining one. Otherwise the request and
     /// the handoffs would wait for each other. Its new guard does not count as held, so the drain ends.
@@ -101,19 +108,30 @@ impl Table {
         match &slot.local {
             Some(shard) if !shard.is_owned() => slot.remote.clone().map(Route::Remote),
             Some(shard) if hash % shard.count() != shard.number() => None,
-            Some(shard) if slot.is_draining => held
-                .iter()
-                .any(|it| it.is_leaving() && it.is_guarded())
-                .then(|| Route::Local(shard.guard(slot.state.clone()))),
-            Some(shard) => Some(Route::Local(shard.admit(slot.state.clone()))),
+            Some(shard) if slot.is_draining => {
+                if !held.iter().any(|held| held.is_handing_off() && held.is_guarded()) {
+                    return None;
+                }
+                shard.admit(slot.state.clone(), Entrant::Awaited).map(Route::Local)
+            }
+            Some(shard) => slot.admit(shard, held).map(Route::Local),
             None => slot.remote.clone().map(Route::Remote),
         }
     }
 
-    /// Returns the guard of a shard that this process serves.
-    pub(super) fn guard(&self, number: u32) -> Option<ShardGuard> {
+    /// Returns the guard of a shard that this process serves, unless it pauses for a save.
+    pub(super) fn guard(&self, number: u32, held: &[Shard]) -> Option<ShardGuard> {
         let slot = self.slot(number)?.read();
-        slot.served().map(|it| it.admit(slot.state.clone()))
+        slot.admit(slot.served()?, held)
+    }
+
+    pub(super) fn serves(&self, number: u32) -> bool {
+        self.slot(number).is_some_and(|slot| slot.read().served().is_some())
+    }
+
+    /// Lets the requests that wait for a route try again.
+    pub(super) fn wake_requests(&self) {
+        self.changed.notify_waiters();
     }
 
     /// Returns the shards whose guards the calling task has routed to.

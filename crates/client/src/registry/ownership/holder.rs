@@ -16,7 +16,7 @@ use quorate_core::{
 };
 use quorate_platform::log;
 use quorate_proto::Reason;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::{
     Ownership, OwnershipEvent, Stage,
@@ -58,6 +58,11 @@ pub struct HolderOptions {
     pub expects_standbys: bool,
     /// Whether it keeps its state through a suspension and an overdue save: it handles `Directive::Suspend` and `Step::GiveUp`.
     pub keeps_state: bool,
+    /// Whether it keeps a partition whose work in flight outlasts the handoff timeout. `keeps_state` implies that.
+    pub awaits_work: bool,
+    /// How long its stop waits for work, saves and the cluster, before it discards what then misses the handoff timeout. `None`
+    /// waits for as long as a save can succeed.
+    pub force_stop_after: Option<Duration>,
     /// How long a load may take.
     pub load_timeout: Option<Duration>,
     /// How long each step of a handoff may take.
@@ -78,6 +83,8 @@ impl Default for HolderOptions {
             keeps_standbys: false,
             expects_standbys: false,
             keeps_state: false,
+            awaits_work: false,
+            force_stop_after: Some(Duration::ZERO),
             load_timeout: None,
             handoff_timeout: Duration::from_secs(10),
             stop_warm_up: None,
@@ -151,6 +158,10 @@ impl Holder {
         if let Some(lost) = self.lost.take_if(|_| !self.lifecycle.discards_any()) {
             self.ownership.registration.predecessor = Some(lost);
         }
+        // Otherwise what is saved would stay unserved until the whole stop has ended.
+        if self.announcing.is_none() && self.lifecycle.needs_announcement() {
+            self.announce_stop(RETRY_AFTER);
+        }
         // The answer must take the reports into account, so they go first.
         if let Some(Registered { outbox, inquiry, .. }) = &mut self.registered
             && outbox.is_empty()
@@ -212,10 +223,16 @@ impl Holder {
         }
     }
 
-    /// Like [`Holder::vacate`], but discards what is not saved within the handoff timeout.
+    /// Like [`Holder::vacate`], for good. See [`HolderOptions::force_stop_after`].
     pub fn stop(&mut self) {
-        self.lifecycle.insist(Instant::now());
+        self.lifecycle.exit(Instant::now());
         self.vacate();
+    }
+
+    /// Like [`Holder::stop`], but discards what is not saved within the handoff timeout.
+    pub fn insist(&mut self) {
+        self.lifecycle.insist(Instant::now());
+        self.stop();
     }
 
     /// Starts to hand everything off, once the cluster knows that this worker takes nothing more.
@@ -224,10 +241,17 @@ impl Holder {
             return;
         }
         // A worker that has announced its stop would not be granted the partitions whose state it keeps.
-        let Some(session) = self.session().map(Session::id).filter(|_| !self.lifecycle.keeps_any())
-        else {
-            return self.lifecycle.announced(false, None, Instant::now());
-        };
+        if !self.lifecycle.keeps_any() {
+            self.announce_stop(Duration::ZERO);
+        }
+        if self.announcing.is_none() {
+            self.lifecycle.announced(false, None, Instant::now());
+        }
+    }
+
+    /// Tells the cluster of the stop after a pause, if the worker is registered.
+    fn announce_stop(&mut self, pause: Duration) {
+        let Some(session) = self.session().map(Session::id) else { return };
         let (client, worker) = (self.client().clone(), self.worker().clone());
         let stop = AnnounceStop {
             worker: worker.clone(),
@@ -235,6 +259,9 @@ impl Holder {
             warms_up: self.options.stop_warm_up.is_some(),
         };
         let announce = async move {
+            if !pause.is_zero() {
+                sleep(pause).await;
+            }
             Call::new(&client, stop)
                 .await
                 .inspect_err(|error| log::debug!(%worker, %error, "the stop was not announced"))

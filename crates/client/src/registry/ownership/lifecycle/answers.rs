@@ -99,6 +99,18 @@ impl Lifecycle {
         }
     }
 
+    /// The partition's save has failed in a way that no retry can change, so a stop no longer waits for it without limit.
+    pub fn save_refused(&mut self, id: &PartitionId, epoch: Epoch, now: Instant) {
+        let is_exiting = self.is_exiting;
+        if let Some(entry) = self.current(id, epoch)
+            && is_exiting
+            && entry.phase == Phase::Saving
+        {
+            entry.is_refused = true;
+            self.wake(now);
+        }
+    }
+
     /// The host has lost unsaved state of a partition.
     pub fn state_lost(&mut self, id: &PartitionId, cause: &str) {
         self.notices.push(Notice::Report(id.clone(), Report::StateLost(error_text(cause))));
@@ -187,12 +199,12 @@ impl Lifecycle {
         self.wake(at);
     }
 
-    fn current(&mut self, id: &PartitionId, epoch: Epoch) -> Option<&mut Entry> {
+    pub(super) fn current(&mut self, id: &PartitionId, epoch: Epoch) -> Option<&mut Entry> {
         self.entries.get_mut(id).filter(|it| it.epoch == epoch)
     }
 
     /// Returns the entry, unless it has its answer already and waits for a retry.
-    fn answering(&mut self, id: &PartitionId, epoch: Epoch) -> Option<&mut Entry> {
+    pub(super) fn answering(&mut self, id: &PartitionId, epoch: Epoch) -> Option<&mut Entry> {
         self.current(id, epoch).filter(|it| it.retry_at.is_none())
     }
 }

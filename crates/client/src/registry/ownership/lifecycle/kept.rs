@@ -27,7 +27,7 @@ use super::{
 };
 use crate::sessions::session::SessionLoss;
 
-/// How long a host that has registered again waits for its partitions. Meanwhile it serves none.
+/// How long a host that has registered again lets the partitions that it could serve wait for the others.
 const REGRANT_MAX: Duration = Duration::from_secs(10);
 const SESSION_ENDED: &str = "its session ended without a handoff";
 
@@ -107,6 +107,11 @@ impl Lifecycle {
 
     /// Keeps what the host has loaded, if only its lease has run out. A host that stops does so too, in order to save it.
     pub(super) fn session_lost(&mut self, loss: SessionLoss, now: Instant) {
+        self.has_lost_session = true;
+        // The cluster forgets a stop with its session.
+        self.is_drained = false;
+        self.unreleased.clear();
+
         let may_keep = self.keeps_state && loss == SessionLoss::Unheard;
         let keeps = |entry: &Entry| may_keep && entry.has_state();
         if self.entries.values().any(keeps) {
@@ -165,11 +170,17 @@ impl Lifecycle {
         if !self.is_suspended || self.has_no_lease {
             return;
         }
-        let until = *self.regrant_until.get_or_insert(now + REGRANT_MAX);
-        if now < until
-            && self.entries.values().any(|entry| entry.is_kept() && entry.regrant().is_none())
-        {
-            return self.wake(until);
+        let is_undecided = |entry: &Entry| entry.is_kept() && entry.regrant().is_none();
+        if self.entries.values().any(is_undecided) {
+            // While it has nothing else to serve, the wait costs nothing.
+            if self.entries.values().all(|entry| is_undecided(entry) || entry.phase == Phase::Lost)
+            {
+                return;
+            }
+            let until = *self.regrant_until.get_or_insert(now + REGRANT_MAX);
+            if now < until {
+                return self.wake(until);
+            }
         }
 
         self.regrant_until = None;

@@ -10,12 +10,14 @@
 //!
 //! Invariants:
 //! - A partition is released or given back only after its host has answered the last directive.
-//! - State that cannot be saved is discarded only if the ownership has ended, or the host insists on leaving.
+//! - State that cannot be saved is discarded only if the ownership has ended, or the host insists on leaving. A stop insists only
+//!   after [`HolderOptions::force_stop_after`], or if a save can never succeed.
 //! - A partition returns from `Saving` only after the host's answer, so that cannot cross a directive of the same epoch.
 //!   A save that succeeds therefore completes its handoff even if the move was cancelled.
 //! - A suspended host is told to start nothing, and its failures do not count.
 
 mod answers;
+mod held_up;
 mod incoming;
 mod kept;
 mod readiness;
@@ -124,6 +126,10 @@ struct Entry {
     departure: Option<Departure>,
     /// Whether a handoff has failed to save it.
     is_unsaved: bool,
+    /// Whether the save of a stop can never succeed.
+    is_refused: bool,
+    /// Set while work that a handoff could not wait for is still in flight: when the cluster was last told.
+    held_up_at: Option<Instant>,
     /// The directive that waits for the end of a suspension.
     deferred: Option<Step>,
     /// The warm-up or standby that a deferred load will consume. The host still has it, so a discard must cancel it.
@@ -156,6 +162,8 @@ pub struct Lifecycle {
     /// Whether the host answers `Load`. Otherwise it serves what it is granted.
     reports_loads: bool,
     keeps_state: bool,
+    awaits_work: bool,
+    force_stop_after: Option<Duration>,
     load_timeout: Option<Duration>,
     handoff_timeout: Duration,
     entries: BTreeMap<PartitionId, Entry>,
@@ -163,8 +171,16 @@ pub struct Lifecycle {
     stop: Option<Stop>,
     /// Whether the cluster knows of the stop. Otherwise it might grant a released partition to this host again.
     is_drained: bool,
+    /// What a stop has handed off before the cluster knew of it.
+    unreleased: Vec<OwnedPartition>,
+    /// Whether the stop is for good, and not a pause.
+    is_exiting: bool,
     /// Whether the host leaves even at the cost of its state.
     insists: bool,
+    /// When a stop begins to insist.
+    insists_at: Option<Instant>,
+    /// Whether its session has ended, and it has not registered again.
+    has_lost_session: bool,
     /// Whether the host was told to suspend. That outlasts `has_no_lease` while it waits for the partitions that it keeps.
     is_suspended: bool,
     has_no_lease: bool,
@@ -184,13 +200,19 @@ impl Lifecycle {
         Self {
             reports_loads: options.reports_loads,
             keeps_state: options.keeps_state,
+            awaits_work: options.awaits_work || options.keeps_state,
+            force_stop_after: options.force_stop_after.map(|after| after.min(TIMEOUT_MAX)),
             load_timeout: options.load_timeout.map(|it| it.min(TIMEOUT_MAX)),
             handoff_timeout: options.handoff_timeout.min(TIMEOUT_MAX),
             entries: BTreeMap::new(),
             incoming: BTreeMap::new(),
             stop: None,
             is_drained: false,
+            unreleased: Vec::new(),
+            is_exiting: false,
             insists: false,
+            insists_at: None,
+            has_lost_session: false,
             is_suspended: false,
             has_no_lease: false,
             regrant_until: None,
@@ -233,10 +255,24 @@ impl Lifecycle {
         self.stop.is_some_and(|it| it != Stop::Announcing) && self.entries.is_empty()
     }
 
-    /// Returns whether a deploy may count on this host.
+    /// Returns whether the host is handing everything off.
+    #[must_use]
+    pub fn is_stopping(&self) -> bool {
+        self.stop.is_some()
+    }
+
+    /// Returns whether the host leaves even at the cost of its state.
+    #[must_use]
+    pub fn insists(&self) -> bool {
+        self.insists
+    }
+
+    /// Returns whether this host can serve, and a deploy may count on it.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         self.stop.is_none()
+            && !self.is_suspended
+            && !self.has_lost_session
             && !self.readiness.is_blamed()
             && (!self.reports_loads || self.readiness.is_ready())
     }
@@ -260,6 +296,28 @@ impl Lifecycle {
         let is_first = self.stop.is_none();
         self.stop.get_or_insert(Stop::Announcing);
         is_first
+    }
+
+    /// The host stops for good. It insists after the time that it has chosen, if any.
+    pub(super) fn exit(&mut self, now: Instant) {
+        self.is_exiting = true;
+        match self.force_stop_after {
+            Some(Duration::ZERO) => self.insist(now),
+            Some(after) => {
+                let at = *self.insists_at.get_or_insert(now + after);
+                self.wake(at);
+            }
+            None => {}
+        }
+    }
+
+    /// Returns whether a stop goes on that the cluster does not know of, and could be told now. A worker that has announced its
+    /// stop would not be granted the partitions whose state it keeps.
+    pub(super) fn needs_announcement(&self) -> bool {
+        self.stop == Some(Stop::HandingOff)
+            && !self.is_drained
+            && !self.is_suspended
+            && !self.keeps_any()
     }
 
     /// From now on, what cannot be saved in time is discarded.
@@ -298,6 +356,13 @@ impl Lifecycle {
     /// The announcement of the stop has ended. If the cluster has it, the handoffs may wait this long for warm-ups.
     pub(super) fn announced(&mut self, is_drained: bool, wait: Option<Duration>, now: Instant) {
         self.is_drained = is_drained;
+        if is_drained {
+            self.notices.extend(self.unreleased.drain(..).map(Notice::Release));
+        }
+        if self.stop == Some(Stop::HandingOff) {
+            return;
+        }
+
         match wait.filter(|_| is_drained) {
             Some(wait) => {
                 self.stop = Some(Stop::WarmingUp(now + wait));
@@ -324,6 +389,7 @@ impl Lifecycle {
         let holds = |it: &OwnedPartition| self.entries.contains_key(it.id());
         match event {
             OwnershipEvent::Registered(_) => {
+                self.has_lost_session = false;
                 self.readiness.registered(now);
                 self.resume(now);
             }
@@ -415,12 +481,12 @@ impl Lifecycle {
     }
 
     fn save(&mut self, id: &PartitionId, since: Instant) {
-        let is_forced = self.must_leave(&self.entries[id]) || !self.keeps_state;
+        let is_forced = self.must_leave(&self.entries[id]) || !self.awaits_work;
         self.direct(id, Phase::Saving, Step::Save { is_forced }, Some(since));
     }
 
     fn must_leave(&self, entry: &Entry) -> bool {
-        self.insists || matches!(entry.departure, Some(Departure::GiveBack(_)))
+        self.insists || entry.is_refused || matches!(entry.departure, Some(Departure::GiveBack(_)))
     }
 
     /// Gives a handoff in progress its whole time again, since the state now depends on it.
@@ -454,6 +520,7 @@ impl Lifecycle {
             Phase::Loading if entry.since.is_none() => {
                 self.direct(id, Phase::Loading, Step::Interrupt, Some(now));
             }
+            Phase::Serving if self.is_held_up(entry) => self.decline_move(id, now),
             Phase::Serving => self.direct(id, Phase::Quiescing, Step::Quiesce, Some(now)),
             _ => {}
         }
@@ -513,7 +580,7 @@ impl Lifecycle {
             _ if entry.is_requested || self.stop.is_none() || self.is_drained => {
                 self.notices.push(Notice::Release(entry.partition));
             }
-            _ => {}
+            _ => self.unreleased.push(entry.partition),
         }
     }
 }
@@ -535,6 +602,8 @@ impl Entry {
             is_given_up: false,
             departure: None,
             is_unsaved: false,
+            is_refused: false,
+            held_up_at: None,
             deferred: None,
             prepared: None,
             kept: None,

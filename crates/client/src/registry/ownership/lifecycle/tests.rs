@@ -20,7 +20,11 @@ enum Input {
     TaskFails,
     /// Begins or ends one.
     Suspension,
+    /// A stop that waits for its saves.
+    PatientStop,
     Stop,
+    HeldUp,
+    CaughtUp,
     Wait(u64),
 }
 
@@ -34,6 +38,9 @@ fn input() -> impl Strategy<Value = Input> {
         8 => Just(Input::Fail),
         1 => Just(Input::GiveBack),
         1 => Just(Input::Stop),
+        1 => Just(Input::PatientStop),
+        3 => Just(Input::HeldUp),
+        2 => Just(Input::CaughtUp),
         2 => Just(Input::TaskFails),
         3 => Just(Input::Suspension),
         8 => prop_oneof![Just(500), Just(2_000), Just(10_000)].prop_map(Input::Wait),
@@ -88,10 +95,20 @@ impl Model {
                 lifecycle.apply(OwnershipEvent::SessionLost(SessionLoss::Closed), now)
             }
             (Input::GiveBack, _) if self.has_state => lifecycle.give_back(id, epoch, "no", now),
-            (Input::Stop, _) if lifecycle.begin_stop() => {
-                lifecycle.insist(now);
-                lifecycle.announced(true, None, now);
+            (Input::Stop | Input::PatientStop, _) => {
+                lifecycle.exit(now);
+                if matches!(input, Input::Stop) {
+                    lifecycle.insist(now);
+                }
+                if lifecycle.begin_stop() {
+                    lifecycle.announced(true, None, now);
+                }
             }
+            (Input::HeldUp, _) if self.open == Some(Step::Save { is_forced: false }) => {
+                self.open = None;
+                lifecycle.held_up(id, epoch, now);
+            }
+            (Input::CaughtUp, _) => lifecycle.caught_up(id, epoch, now),
             (Input::TaskFails, _) => lifecycle.task_failed(id, epoch, "no", now),
             (Input::Suspension, _) if lifecycle.is_suspended => lifecycle.resume(now),
             (Input::Suspension, _) if lifecycle.keeps_state => lifecycle.suspend(),
@@ -189,7 +206,7 @@ fn a_grant_during_a_suspension_either_uses_what_was_prepared_or_cancels_it() {
 proptest! {
     #[test]
     fn nothing_is_released_before_it_has_stopped_and_every_stop_ends(inputs in vec(input(), 0..80), keeps_state: bool) {
-        let lifecycle = Lifecycle::new(&HolderOptions { reports_loads: true, keeps_state, ..HolderOptions::default() });
+        let lifecycle = Lifecycle::new(&HolderOptions { reports_loads: true, keeps_state, force_stop_after: None, ..HolderOptions::default() });
         let mut model =
             Model { lifecycle, now: Instant::now(), partition: partition(0), open: None, has_state: false, may_lose: false };
         inputs.into_iter().chain([Input::Stop]).for_each(|it| model.take(it));

@@ -1,10 +1,10 @@
 //! The lifecycle's retries and timeouts.
 //!
-//! | what is late | the host may stay | the host insists on leaving |
-//! | --- | --- | --- |
-//! | a load | given back, if there is a load timeout | interrupted |
-//! | the work in flight | the save fails | saved anyway |
-//! | a save | it fails | discarded |
+//! | what is late | the host may stay | the host stops | the host insists on leaving |
+//! | --- | --- | --- | --- |
+//! | a load | given back, if there is a load timeout | interrupted | interrupted |
+//! | the work in flight | the save fails | the save fails, and is retried | saved anyway |
+//! | a save | it fails | it is reported, and goes on | discarded |
 //!
 //! A host that does not keep state cannot give up a save, and is stopped by force instead.
 
@@ -65,8 +65,12 @@ impl Lifecycle {
             Some(Stop::WarmingUp(until)) => self.wake(until),
             _ => {}
         }
+        if self.is_due(self.insists_at, now) {
+            self.insist(now);
+        }
         self.report_tasks(now);
         self.try_resume(now);
+        self.decline_moves_again(now);
 
         let busy = self.entries.iter().filter(|(_, it)| it.phase != Phase::Serving);
         let busy: Vec<_> = busy.map(|(id, _)| id.clone()).collect();
@@ -93,7 +97,7 @@ impl Lifecycle {
     }
 
     /// Returns whether the time has come, and otherwise sets the timer for it.
-    fn is_due(&mut self, at: Option<Instant>, now: Instant) -> bool {
+    pub(super) fn is_due(&mut self, at: Option<Instant>, now: Instant) -> bool {
         at.filter(|at| *at > now).into_iter().for_each(|at| self.wake(at));
         at.is_some_and(|at| at <= now)
     }
@@ -101,7 +105,7 @@ impl Lifecycle {
     fn handoff_deadline(&self, entry: &Entry) -> Option<Instant> {
         let since = entry.since?;
         match entry.phase {
-            // Only a stop cannot wait for the cluster to return.
+            // Only a host that insists cannot wait for the cluster to return.
             phase if self.is_suspended && !self.insists && phase != Phase::Lost => None,
             Phase::Saving if entry.retry_at.is_some() && !self.must_leave(entry) => None,
             Phase::Quiescing => Some(since + self.handoff_timeout),
@@ -153,11 +157,20 @@ impl Lifecycle {
                 );
             }
             Phase::Quiescing => self.save(id, now),
+            // The host will not serve it again, and a second save would take as long.
+            Phase::Saving if may_give_up && !entry.is_given_up && self.stop.is_some() => {
+                log::warn!(partition = %id, "the stop is waiting for a slow save");
+                entry.since = Some(now);
+                let error = "save has not returned within the handoff timeout".to_owned();
+                self.notices
+                    .push(Notice::Report(id.clone(), Report::SaveFailed(entry.epoch, error)));
+                self.wake(now + self.handoff_timeout);
+            }
             Phase::Saving if may_give_up && !entry.is_given_up => {
                 self.direct(id, Phase::Saving, Step::GiveUp, Some(now));
             }
             Phase::Saving => {
-                if entry.error.is_some() || self.keeps_state {
+                if self.keeps_state || entry.error.is_some() && !self.awaits_work {
                     let error = error_text(&format!("its unsaved state is lost: {cause}"));
                     entry.departure = Some(Departure::GiveBack(error));
                     let lost = Report::StateLost(error_text(&cause));

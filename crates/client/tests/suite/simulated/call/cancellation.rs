@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_client::{
     Client, ErrorKind, Ownership, OwnershipEvent, SessionOptions, Start, WatchEvent, WatchOptions,
     WorkerProfile,
-    internal::{Holder, HolderOptions, LinkKeeper, Loads},
+    internal::{Holder, HolderOptions, LinkKeeper},
 };
 use quorate_core::fixtures::{chain, name};
 use quorate_testkit::{
@@ -126,17 +126,8 @@ async fn an_ownership_loop_registers_gains_and_releases() {
 #[tokio::test(crate = "simulated")]
 async fn a_holder_directs_its_host() {
     let cluster = SimCluster::serving(3).await;
-    let options = HolderOptions {
-        expects_standbys: false,
-        keeps_state: true,
-        load_timeout: None,
-        reports_loads: true,
-        keeps_standbys: false,
-        handoff_timeout: Duration::from_secs(10),
-        stop_warm_up: None,
-        lock: None,
-        loads: Loads::default(),
-    };
+    let options =
+        HolderOptions { keeps_state: true, reports_loads: true, ..HolderOptions::default() };
     let mut holder = Holder::new(worker(&cluster.client()).await, options);
     while holder.directive().is_none() {
         cancelling("a grant", async || holder.advance(true).await).await.unwrap();

@@ -1,0 +1,65 @@
+"""Saves the state of shards before a SIGTERM that the program does not handle ends the process.
+
+The program still ends by that signal, and none of its code is interrupted. A second SIGTERM ends it immediately.
+"""
+
+import contextlib
+import os
+import signal
+
+from quorate import _logs, _native
+from quorate._threads import unpatched
+
+# The sets with state that this process serves.
+_served: list[_native.StatefulShards] = []
+
+
+def watch(shards: _native.StatefulShards) -> None:
+    """Saves these shards on SIGTERM, unless the program has a handler or installs one later."""
+    _served.append(shards)
+    if signal.getsignal(signal.SIGTERM) == signal.SIG_DFL:
+        # Only the main thread may set a handler.
+        with contextlib.suppress(ValueError):
+            signal.signal(signal.SIGTERM, _on_sigterm)
+
+
+def unwatch(shards: _native.StatefulShards) -> None:
+    """Undoes `watch`."""
+    # A forked child has none.
+    if shards in _served:
+        _served.remove(shards)
+    if not _served:
+        _restore()
+
+
+def _restore() -> None:
+    if signal.getsignal(signal.SIGTERM) is _on_sigterm:
+        with contextlib.suppress(ValueError):
+            signal.signal(signal.SIGTERM, signal.SIG_DFL)
+
+
+def _on_sigterm(*_: object) -> None:
+    # Another library's handler may call the one that it has replaced. The program then ends in its own way.
+    if signal.getsignal(signal.SIGTERM) is not _on_sigterm:
+        return
+    _restore()
+    # In another thread, since the saves may need this one's event loop, or wait for its request.
+    unpatched("start_new_thread")(_save_and_end, (list(_served),))
+
+
+def _save_and_end(sets: list[_native.StatefulShards]) -> None:
+    try:
+        _native.StatefulShards.stop_all(sets)
+        _logs.deliver(1)
+    finally:
+        os.kill(os.getpid(), signal.SIGTERM)
+        # The first process of a container ignores the signal.
+        os._exit(128 + signal.SIGTERM)
+
+
+def _after_fork_in_child() -> None:
+    _served.clear()
+    _restore()
+
+
+os.register_at_fork(after_in_child=_after_fork_in_child)
