@@ -74,7 +74,10 @@ spec:
   replicas: 3
   # The first pod cannot become ready alone.
   podManagementPolicy: Parallel
-  # A new version must stay up this long before a rolling update stops the next member.
+  # Kubernetes' own rolling update ignores the PodDisruptionBudget and, under Parallel, unready pods with lower numbers: it
+  # would stop a second coordinator while one is down. After a change, run config/kubernetes/roll-out.
+  updateStrategy: { type: OnDelete }
+  # A new version must stay up this long before roll-out stops the next member.
   minReadySeconds: 10
   selector:
     matchLabels:
@@ -97,14 +100,12 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       affinity:
         podAntiAffinity:
-          # Preferred, so that a trial fits on one node. Make it required in production.
-          preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm:
-                topologyKey: kubernetes.io/hostname
-                labelSelector:
-                  matchLabels:
-                    app.kubernetes.io/name: quorate
+          # One node must never hold a quorum. For a trial on fewer than three nodes, see trial-patch.yaml.
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels:
+                  app.kubernetes.io/name: quorate
       containers:
         - name: coordinator
           # Build config/container/Containerfile and push it to your registry.

@@ -31,6 +31,26 @@ spec:
     - { name: messages, port: 7400 }
     - { name: metrics, port: 7401 }
 ---
+# The metrics port has no authentication, so only the namespace of your Prometheus may reach it. The kubelet's probes are
+# always allowed. Add the port of any HTTP source here.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: quorate-worker
+spec:
+  podSelector:
+    matchLabels:
+      app.kubernetes.io/name: quorate-worker
+  policyTypes: [Ingress]
+  ingress:
+    # Senders authenticate with TLS.
+    - ports: [{ port: messages }]
+    - ports: [{ port: metrics }]
+      from:
+        - namespaceSelector:
+            matchLabels:
+              kubernetes.io/metadata.name: monitoring
+---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -81,6 +101,8 @@ spec:
             - --listen=[::]:7400
             - --address=$(POD_NAME).quorate-worker.$(POD_NAMESPACE).svc:7400
             - --metrics=[::]:7401
+            # The NetworkPolicy above protects that port.
+            - --plain=metrics
             - --capacity=cpu=1,memory=1GiB
           env:
             - name: POD_NAME

@@ -2,7 +2,7 @@
 """Applies the manifests to a private kube-apiserver on loopback: api_test.py BINARY
 
 The controller manager creates the pods, because some rules apply only to pods and not to their templates. There is no
-node, so they stay pending.
+node, so they stay pending unless the test reports their status, as a kubelet would.
 """
 
 import json
@@ -16,7 +16,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
-from guide import NAMESPACE, enter, print_logs, run, skip, steps, succeeds, wait
+from guide import NAMESPACE, PATIENCE_S, enter, print_logs, run, skip, steps, succeeds, wait
 
 PROGRAMS = ("etcd", "kube-apiserver", "kube-controller-manager", "kubectl")
 STRICT = ("--validate=strict", "--warnings-as-errors")
@@ -30,12 +30,13 @@ def reserve_port(cleanup: ExitStack) -> int:
     return holder.getsockname()[1]
 
 
-def spawn(cleanup: ExitStack, line: str) -> None:
+def spawn(cleanup: ExitStack, line: str) -> "subprocess.Popen[bytes]":
     command = line.split()
-    with Path(f"{command[0]}.log").open("wb") as log:
+    with Path(f"{Path(command[0]).name}.log").open("wb") as log:
         process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
     cleanup.callback(process.wait)
     cleanup.callback(process.kill)
+    return process
 
 
 def start_control_plane(cleanup: ExitStack) -> None:
@@ -101,6 +102,56 @@ def check_objects() -> None:
         assert set(items("pods", f"--selector={selector}")) == pods[name.removesuffix("-client")], name
 
 
+def check_only_monitoring_reaches_worker_metrics() -> None:
+    policy = items("networkpolicies")["quorate-worker"]["spec"]
+    pod = items("pods")["quorate-worker-0"]
+    assert policy["podSelector"]["matchLabels"].items() <= pod["metadata"]["labels"].items()
+    is_restricted = {port["port"]: "from" in rule for rule in policy["ingress"] for port in rule["ports"]}
+    assert is_restricted == {"messages": False, "metrics": True}
+    assert set(is_restricted) == {it["name"] for it in pod["spec"]["containers"][0]["ports"]}
+
+
+def coordinators() -> dict[str, Any]:
+    return items("pods", "--selector=app.kubernetes.io/name=quorate")
+
+
+def uids() -> dict[str, str]:
+    return {name: it["metadata"]["uid"] for name, it in coordinators().items()}
+
+
+def report(pod: str, *, is_ready: bool) -> None:
+    condition = {"type": "Ready", "status": str(is_ready), "lastTransitionTime": "2020-01-01T00:00:00Z"}
+    status = json.dumps({"status": {"phase": "Running", "conditions": [condition]}})
+    run("kubectl", "-n", NAMESPACE, "patch", "pod", pod, "--subresource=status", "--patch", status)
+
+
+def check_roll_out_keeps_the_quorum(cleanup: ExitStack) -> None:
+    """A change arrives while quorate-0 is down. No ready pod may go while another is not ready."""
+    old = uids()
+    for name in old:
+        report(name, is_ready=name != "quorate-0")
+    restart, roll_out = steps("Change the coordinators")
+    run(*restart)
+    script = spawn(cleanup, " ".join(roll_out))
+    log = Path("roll-out.log")
+
+    for turn, name in enumerate(sorted(old), start=1):
+        wait(f"{name} is replaced", lambda name=name: uids().get(name, old[name]) != old[name])
+        wait("it waits for the new pod", lambda name=name: "waiting" in log.read_text().partition(f"replacing {name}")[2])
+        assert len(old.items() & uids().items()) == len(old) - turn, uids()
+        report(name, is_ready=True)
+    assert script.wait(PATIENCE_S) == 0
+
+
+def check_only_a_trial_shares_a_node() -> None:
+    for pod in coordinators().values():
+        [term] = pod["spec"]["affinity"]["podAntiAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"]
+        assert term["labelSelector"]["matchLabels"].items() <= pod["metadata"]["labels"].items()
+    for step in steps("A trial on one node"):
+        run(*step)
+    wait("the pods have no affinity", lambda: ["affinity" in it["spec"] for it in coordinators().values()] == [False] * 3)
+
+
 def check_mistakes_are_refused() -> None:
     manifest = Path("config/kubernetes/coordinators.yaml").read_text()
     for right, wrong in [("readinessProbe:", "readynessProbe:"), ("runAsNonRoot: true", "runAsNonRoot: false")]:
@@ -118,12 +169,15 @@ def main() -> int:
             start_control_plane(cleanup)
             follow_guide()
             check_objects()
+            check_only_monitoring_reaches_worker_metrics()
+            check_roll_out_keeps_the_quorum(cleanup)
+            check_only_a_trial_shares_a_node()
             check_mistakes_are_refused()
             run("kubectl", "-n", NAMESPACE, "apply", "-f", "config/kubernetes/recovery.yaml", *STRICT)
         except Exception:
             print_logs(directory)
             raise
-    print("ok: kube-apiserver accepts the manifests and their pods")
+    print("ok: kube-apiserver accepts the manifests and their pods, and a roll-out keeps the quorum")
     return 0
 
 

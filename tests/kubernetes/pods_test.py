@@ -57,8 +57,10 @@ def follow_guide(node: Node) -> None:
                 create_secret(node, step)
             case ["kubectl", "-n", _, "apply", "-f", file]:
                 node.apply(file)
-            case ["kubectl", "-n", _, "rollout", "status", name]:
-                roll_out(node, COORDINATORS if name == "statefulset/quorate" else WORKERS)
+            case ["config/kubernetes/roll-out", _]:
+                roll_out(node, COORDINATORS)
+            case ["kubectl", "-n", _, "rollout", "status", "statefulset/quorate-worker"]:
+                roll_out(node, WORKERS)
             case _:
                 assert "namespace" in step or "port-forward" in step, f"unknown step: {step}"
 

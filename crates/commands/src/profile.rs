@@ -14,6 +14,7 @@ use std::{
 };
 
 use quorate_core::internal::invisible_character;
+use quorate_platform::path::PathReader;
 use serde::Deserialize;
 
 use crate::{args::Global, failure::Failure};
@@ -80,12 +81,19 @@ fn apply(global: &mut Global, path: &Path, text: &str) -> Result<(), Failure> {
             parsed.collect::<Result<_, _>>().map_err(|why| wrong(format!("endpoints: {why}")))?;
     }
     let secured = &mut global.secured;
-    let resolve = |file: Option<PathBuf>| Some(path.parent()?.join(file?));
+    let reader = PathReader::new(path.parent().unwrap_or(Path::new("")));
+    let resolve = |file: Option<PathBuf>| {
+        let Some(file) = file else { return Ok(None) };
+        reader.read(&file).map(Some).map_err(|rule| wrong(format!("{file:?}: must be {rule}")))
+    };
     let uses_profile_credentials = secured.ca.is_none() && !secured.has_credentials();
-    secured.ca = secured.ca.take().or_else(|| resolve(profile.ca));
+    if secured.ca.is_none() {
+        secured.ca = resolve(profile.ca)?;
+    }
     if uses_profile_credentials {
-        (secured.cert, secured.key_file) = (resolve(profile.cert), resolve(profile.key));
-        secured.token_file = resolve(profile.token_file);
+        secured.cert = resolve(profile.cert)?;
+        secured.key_file = resolve(profile.key)?;
+        secured.token_file = resolve(profile.token_file)?;
     }
     Ok(())
 }
@@ -139,7 +147,11 @@ mod tests {
 
     #[test]
     fn a_profile_that_makes_no_sense_is_named() {
-        for (text, why) in [("endpoint = 'a:1'", "endpoint"), ("endpoints = ['a']", "endpoints")] {
+        for (text, why) in [
+            ("endpoint = 'a:1'", "endpoint"),
+            ("endpoints = ['a']", "endpoints"),
+            ("ca = '${HOME}/ca.pem'", "variables"),
+        ] {
             let refused = apply(&mut global("quorate status"), Path::new("p.toml"), text);
             let message = refused.unwrap_err().message;
             assert!(message.contains("p.toml") && message.contains(why), "{message}");

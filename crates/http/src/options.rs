@@ -36,6 +36,14 @@ pub struct RequestOptions {
 pub struct OptionsError(pub(crate) String);
 
 impl RequestOptions {
+    /// Returns the paths of all files that the options name, so that the caller can resolve them.
+    #[doc(hidden)]
+    pub fn paths_mut(&mut self) -> impl Iterator<Item = &mut PathBuf> {
+        let credentials = [&mut self.bearer_token, &mut self.username, &mut self.password];
+        let secrets = credentials.into_iter().flatten().chain(self.headers.values_mut());
+        secrets.filter_map(Secret::path_mut).chain(&mut self.ca_file)
+    }
+
     /// Returns whether [`Self::headers`] reads files, and therefore blocks.
     pub(crate) fn reads_files(&self) -> bool {
         let credentials = [&self.bearer_token, &self.username, &self.password];

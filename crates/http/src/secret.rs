@@ -53,6 +53,14 @@ impl Secret {
         }
     }
 
+    /// Returns the path of the file that holds the value, so that the caller can resolve it.
+    pub fn path_mut(&mut self) -> Option<&mut PathBuf> {
+        match &mut self.0 {
+            Source::File { file } => Some(file),
+            Source::Inline(_) | Source::Environment { .. } => None,
+        }
+    }
+
     pub(crate) fn is_file(&self) -> bool {
         matches!(self.0, Source::File { .. })
     }

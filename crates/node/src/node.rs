@@ -158,8 +158,12 @@ impl Node {
                     "the environment was made for a configuration with another [security] section";
                 return Err(StartError::Config(message.into()));
             }
-            if let Some(exposure) = security.exposure() {
-                log::warn!("{exposure}");
+            // The sockets may be bound to other addresses than those that were validated.
+            if let Some(address) = sockets.unprotected(&config.security)? {
+                return Err(StartError::Config(format!(
+                    "anyone who reaches {address} would get in without authentication: turn on TLS, \
+                     or, if only trusted machines can reach it, set security.mode = \"plain\""
+                )));
             }
 
             let replica = match &config.seeds {

@@ -27,6 +27,7 @@ pub mod log;
 pub mod memory;
 pub mod net;
 pub mod other_processes;
+pub mod path;
 mod portable;
 pub mod private;
 pub mod process;
@@ -90,6 +91,17 @@ pub fn set_thread_niceness(niceness: i32) -> io::Result<()> {
 #[cfg_attr(not(target_os = "linux"), expect(unused_variables, reason = "only Linux can"))]
 pub fn drop_cached_pages(file: &File) {
     on_linux!(linux::drop_cached_pages(file));
+}
+
+/// Syncs the whole file system that holds `file`. The fallback syncs all file systems.
+///
+/// # Errors
+/// Fails on an I/O error.
+#[cfg_attr(not(target_os = "linux"), expect(unused_variables, reason = "only Linux can"))]
+pub fn sync_file_system(file: &File) -> io::Result<()> {
+    on_linux!(Ok(rustix::fs::syncfs(file)?));
+    rustix::fs::sync();
+    Ok(())
 }
 
 /// Tries to take an exclusive advisory lock, which lasts until the file is closed. Returns false if

@@ -3,12 +3,14 @@
 //! Any copy takes the request, and redirects it to the cart's owner.
 //!
 //! ```text
-//! carts DATA_DIR HTTP_ADDRESS PEER_ADDRESS [SEED,SEED,SEED [CLIENT_ADDRESS [WEB_UI_ADDRESS]]]
+//! carts DATA_DIR HTTP_ADDRESS PEER_ADDRESS SEED,SEED,SEED [CLIENT_ADDRESS [WEB_UI_ADDRESS]] [--plain]
 //!
 //! seeds=127.0.0.1:7201,127.0.0.1:7202,127.0.0.1:7203
 //! for n in 1 2 3; do carts data/$n 127.0.0.1:808$n 127.0.0.1:720$n $seeds & done
 //! curl -L -X POST 127.0.0.1:8081/carts/17
 //! ```
+//!
+//! `--plain` allows addresses other than loopback, on a trusted network. A real service calls `NodeBuilder::tls`.
 
 use axum::{
     extract::{Path, State},
@@ -55,19 +57,22 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         .with_writer(std::io::stderr)
         .with_env_filter("warn,quorate=info,openraft=off")
         .init();
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let [data_dir, http, peer, optional @ ..] = arguments.as_slice() else {
-        return Err("usage: carts DATA_DIR HTTP_ADDRESS PEER_ADDRESS [SEEDS [CLIENT_ADDRESS [WEB_UI_ADDRESS]]]".into());
+    let mut arguments: Vec<String> = std::env::args().skip(1).collect();
+    let is_plain = arguments.pop_if(|last| last == "--plain").is_some();
+    let [data_dir, http, peer, seeds, optional @ ..] = arguments.as_slice() else {
+        return Err("usage: carts DATA_DIR HTTP_ADDRESS PEER_ADDRESS SEEDS [CLIENT_ADDRESS [WEB_UI_ADDRESS]] [--plain]".into());
     };
     let listener = tokio::net::TcpListener::bind(http).await?;
 
-    let seeds = optional.iter().take(1).flat_map(|seeds| seeds.split(','));
-    let mut node = Node::builder("shop", data_dir).listen(peer).seeds(seeds);
-    if let Some(address) = optional.get(1) {
+    let mut node = Node::builder("shop", data_dir).listen(peer).seeds(seeds.split(','));
+    if let Some(address) = optional.first() {
         node = node.listen_clients(address);
     }
-    if let Some(address) = optional.get(2) {
+    if let Some(address) = optional.get(1) {
         node = node.listen_http(address);
+    }
+    if is_plain {
+        node = node.plain();
     }
     let node = node.start().await?;
     let client = node.client();

@@ -40,7 +40,7 @@ struct Duties {
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let data = tempfile::tempdir()?;
-    let builder = Node::builder("plant", data.path()).listen("127.0.0.1:0");
+    let builder = Node::builder("plant", data.path()).listen("127.0.0.1:0").alone();
     let node = builder.listen_clients("127.0.0.1:0").start().await?;
     let remote = Client::connect(node.client_address().map(|address| address.to_string()))?;
     tokio::time::timeout(Duration::from_secs(120), run(&node.client(), &remote)).await??;

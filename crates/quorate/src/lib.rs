@@ -10,6 +10,7 @@
 //! let node = Node::builder("shop", "/var/lib/shop")
 //!     .listen("10.0.0.7:7201")
 //!     .seeds(["10.0.0.7:7201", "10.0.0.8:7201", "10.0.0.9:7201"])
+//!     .tls("ca.pem", "coordinator.pem", "coordinator.key", ["coordinator"])
 //!     .start()
 //!     .await?;
 //! let carts = node.client().shards("carts", 64).serve_at("10.0.0.7:8080").await?;

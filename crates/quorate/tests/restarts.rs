@@ -21,7 +21,8 @@ fn usage() -> (u64, usize, usize) {
 }
 
 async fn run_once(data_dir: &Path) {
-    let node = Node::builder("shop", data_dir).listen("127.0.0.1:0").listen_http("127.0.0.1:0");
+    let node =
+        Node::builder("shop", data_dir).listen("127.0.0.1:0").alone().listen_http("127.0.0.1:0");
     let node = node.start().await.unwrap();
     let mut shards = node.client().shards("carts", 4).serve_at("here:80").await.unwrap();
     shards.next().await.unwrap();

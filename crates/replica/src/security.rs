@@ -32,9 +32,6 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 #[derive(Debug, Clone, Default)]
 pub struct Security {
     secured: Option<Arc<Secured>>,
-    /// Whether other machines can connect without TLS, although plain mode was not chosen
-    /// explicitly.
-    is_exposed: bool,
     /// The section that this was opened from.
     section: Arc<config::Security>,
 }
@@ -111,15 +108,10 @@ impl Security {
     /// # Errors
     /// Fails if the credentials are unreadable or invalid.
     pub fn open(server: &Config) -> Result<Self, TlsError> {
-        let (config, listen) = (&server.security, &server.listen);
+        let config = &server.security;
         let section = Arc::new(config.clone());
         let Some((members, warnings)) = open_certificates(server)? else {
-            let beyond = [listen.client, listen.peer].iter().any(|it| !it.ip().is_loopback());
-            return Ok(Self {
-                secured: None,
-                is_exposed: beyond && config.mode.is_none(),
-                section,
-            });
+            return Ok(Self { secured: None, section });
         };
         for warning in warnings {
             log::warn!("{warning}");
@@ -132,11 +124,7 @@ impl Security {
             is_member_list_open: config.open_member_list,
             ..AuthPolicy::open()
         };
-        Ok(Self {
-            secured: Some(Arc::new(Secured { mode, members, auth_policy })),
-            is_exposed: false,
-            section,
-        })
+        Ok(Self { secured: Some(Arc::new(Secured { mode, members, auth_policy })), section })
     }
 
     /// Returns whether this was opened from the `[security]` section of `server`.
@@ -167,15 +155,6 @@ impl Security {
         if let Some(it) = &self.secured {
             it.auth_policy.published.get_or_init(|| published);
         }
-    }
-
-    /// Returns a warning if other machines have unauthenticated full access by default.
-    pub fn exposure(&self) -> Option<&'static str> {
-        self.is_exposed.then_some(
-            "anyone who can reach this coordinator can read and change everything without \
-             authentication: set security.mode to tls (docs/operations/security.md), or to plain if only \
-             trusted machines can reach it",
-        )
     }
 
     /// Returns the acceptor and policy for clients and probes. A client certificate is optional,

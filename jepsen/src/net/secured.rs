@@ -56,9 +56,11 @@ pub(crate) fn secure(dir: &Path) -> anyhow::Result<()> {
     SECURED.set(secured).ok().context("a program secures one run")
 }
 
-/// The section of a coordinator's configuration that says so. Empty: nothing is secured.
+/// The section of a coordinator's configuration that says so. Plain mode is safe in the run's own namespaces.
 pub(crate) fn section(host: MemberId) -> String {
-    let Some(Secured { dir, .. }) = SECURED.get() else { return String::new() };
+    let Some(Secured { dir, .. }) = SECURED.get() else {
+        return "\n[security]\nmode = \"plain\"\n".to_owned();
+    };
     let members: Vec<_> = (1..=HOSTS_MAX).map(|host| name(MemberId(host))).collect();
     format!(
         "\n[security]\nmode = \"tls\"\nca = \"{dir}/ca.pem\"\ncertificate = \"{dir}/{host}.pem\"\n\

@@ -19,7 +19,8 @@ pub(crate) struct ProgramArgs {
     /// and finds the cluster in QUORATE_ENDPOINTS.
     #[arg(long, value_name = "COUNT", requires = "command", value_parser = clap::value_parser!(u32).range(1..=4096))]
     shards: Option<u32>,
-    /// The copies embed the coordinators. Each must use {data}, {peer} and {seeds}, and serve clients at {client}.
+    /// The copies embed the coordinators. Each must use {data}, {peer} and {seeds}, and serve clients at {client},
+    /// without TLS (`NodeBuilder::plain`).
     #[arg(long, requires = "command", conflicts_with_all = ["shards", "nodes"])]
     pub(crate) embedded: bool,
     /// Shell command that runs once the cluster is up, for example to apply a network.

@@ -62,8 +62,16 @@ pub(crate) fn launch(args: &RunArgs, binary: &Path, store: &Path) -> Option<Laun
         Some(program) if program.embedded => (program.words(&path), 1..=nodes),
         Some(program) => (program.words(&path), nodes + 1..=nodes + program.workers),
         None if args.is_embedded() => {
-            let words =
-                [&path, "{data}", "{address}", "{peer}", "{seeds}", "{client}", "{metrics}"];
+            let words = [
+                &path,
+                "{data}",
+                "{address}",
+                "{peer}",
+                "{seeds}",
+                "{client}",
+                "{metrics}",
+                "--plain",
+            ];
             (words.map(str::to_owned).into(), 1..=nodes)
         }
         None => return None,

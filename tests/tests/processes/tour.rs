@@ -2,14 +2,28 @@
 //!
 //! The program of docs/start/embed.md is a doc test, and `.ci/run` runs docs/start/faults.md.
 
-use std::path::{Path, PathBuf};
+use std::{
+    path::{Path, PathBuf},
+    process::Command,
+};
 
-use anyhow::Result;
-use quorate_tests::story;
+use anyhow::{Result, ensure};
+use quorate_tests::{cluster::binary, command::finish, pages::root, story};
 
 #[test]
 fn three_nodes_run_as_typed() -> Result<()> {
     story::follow("docs/start/three-nodes.md", "Three nodes")
+}
+
+#[test]
+#[ignore = "slow"]
+fn three_machines_run_as_typed_and_refuse_strangers() -> Result<()> {
+    if quorate_skip::missing_programs(&["python3", "bash", "unshare"]) {
+        return Ok(());
+    }
+    let ran = finish(Command::new(root().join("tests/three-machines")).arg(binary()?))?;
+    ensure!(ran.code == 0, "{}{}", ran.stdout, ran.stderr);
+    Ok(())
 }
 
 #[test]

@@ -29,6 +29,8 @@ fn every_shipped_file_is_loaded() {
     for file in files(&folder) {
         let name = file.strip_prefix(&folder).expect("it is in the folder").to_path_buf();
         let text = fs::read_to_string(&file).expect("a readable file");
+        // It would keep the coordinator open after the user has changed the addresses.
+        assert!(!text.contains("mode = \"plain\""), "{} chooses plain mode", name.display());
         if name.starts_with("networks") || name.ends_with("sample-network.toml") {
             let spec = network_file::read(&file).expect("a network");
             assert!(!spec.processes.is_empty(), "{} has no processes", name.display());

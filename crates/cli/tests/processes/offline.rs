@@ -112,8 +112,21 @@ fn files_are_checked_against_each_other_and_the_minimal_one_is_valid() {
     let check = |files: &[&str]| run(NOWHERE, &[&["config", "check"], files].concat(), b"");
 
     let minimal = run(NOWHERE, &["config", "default", "--minimal"], b"").text(0).to_owned();
-    assert_eq!(minimal.lines().count(), 8);
-    let valid = check(&[&write("minimal.toml", &minimal)]);
+    let file = write("minimal.toml", &minimal);
+    run(
+        NOWHERE,
+        &["serve", "--config", &write("open.toml", minimal.split("security.").next().unwrap())],
+        b"",
+    )
+    .fails(2, &["listen.client", "TLS", "security.mode = \"plain\""]);
+
+    let init = |hosts: &str| {
+        let place = dir.path().to_str().unwrap();
+        run(NOWHERE, &["certificate", "init", "--dir", place, "--coordinators", hosts], b"")
+    };
+    init("10.0.0.1:7201").fails(2, &["10.0.0.1:7201"]);
+    init("10.0.0.1,10.0.0.2,10.0.0.3").text(0);
+    let valid = check(&[&file]);
     assert_eq!((valid.code, &*valid.stderr), (Some(0), ""));
     let slip = check(&[&write("slip.toml", &minimal.replace(".2:7201", ".2:7101"))]);
     assert!(slip.stderr.contains("10.0.0.2:7101 has the port of listen.client"), "{slip:?}");

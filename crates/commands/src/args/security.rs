@@ -51,6 +51,10 @@ pub(crate) enum CertificateCommand {
         /// Name of the CA
         #[arg(long, value_name = "NAME", default_value = "quorate")]
         name: String,
+        /// Also create the certificates `coordinator`, for these host names or IP addresses, and
+        /// `admin`, with a profile. Both are valid for a year
+        #[arg(long, value_name = "HOST,...", value_delimiter = ',')]
+        coordinators: Vec<String>,
         /// Where its files are
         #[command(flatten)]
         place: Place,
@@ -129,8 +133,12 @@ const INIT_EXAMPLES: &str = "\
 Writes ca.pem, which every coordinator, worker and client needs, and ca.key, which signs
 certificates. Keep ca.key away from coordinators and clients.
 
+With --coordinators, it writes all the files that `quorate config default --minimal` needs. The
+profile admin.toml uses port 7101 of those hosts, unless you give --endpoints.
+
 Examples:
   quorate certificate init
+  quorate certificate init --coordinators 10.0.0.1,10.0.0.2,10.0.0.3
   quorate certificate init --dir /etc/quorate/certificates --name orders";
 
 const MEMBER_EXAMPLES: &str = "\

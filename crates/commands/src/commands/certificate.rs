@@ -2,6 +2,7 @@
 
 use std::{
     fs,
+    net::SocketAddr,
     path::Path,
     time::{Duration, SystemTime},
 };
@@ -22,11 +23,16 @@ use crate::{
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// The file stem of the CA's certificate and key.
 const CA: &str = "ca";
+/// What `init --coordinators` issues. The names and the port are those of `config default --minimal`.
+const COORDINATOR: &str = "coordinator";
+const ADMIN: &str = "admin";
+const CLIENT_PORT: u16 = 7101;
+const FIRST_DAYS: u32 = 365;
 
 /// Runs a `certificate` subcommand.
 pub(super) fn run(context: &Context, command: CertificateCommand) -> Result<()> {
     match command {
-        CertificateCommand::Init { name, place, days } => {
+        CertificateCommand::Init { name, coordinators, place, days } => {
             let pair = Pair::of(&place.dir, CA);
             if pair.key.exists() || pair.certificate.exists() {
                 let message = format!("{} already has a CA", place.dir.display());
@@ -34,10 +40,29 @@ pub(super) fn run(context: &Context, command: CertificateCommand) -> Result<()> 
                             with it; use another --dir for a new CA";
                 return Err(Failure::rejected(message).hint(hint).into());
             }
+            let authority = Authority::new(&name, DAY * days).map_err(usage_error)?;
+            // A mistake in these must not leave a CA behind, which would refuse the corrected command.
+            let mut first = Vec::new();
+            for request in first_requests(&coordinators) {
+                let issued = request.issue(&authority, &place.dir)?;
+                first.push((request, issued));
+            }
+
             fs::create_dir_all(&place.dir)?;
-            let made = Authority::new(&name, DAY * days).map_err(usage_error)?.issued();
+            let made = authority.issued();
             pair.write(&made)?;
-            report(context, "authority", &name, &pair, &made)
+            report(context, "authority", &name, &pair, &made)?;
+            for (request, issued) in &first {
+                request.save(context, &place.dir, issued)?;
+            }
+            if coordinators.is_empty() {
+                return Ok(());
+            }
+            let endpoints = match context.global.has_default_endpoints() {
+                true => coordinators.iter().map(|host| client_endpoint(host)).collect(),
+                false => context.global.endpoints.clone(),
+            };
+            write_profile(context, &place.dir, ADMIN, &endpoints)
         }
         CertificateCommand::Member(args) => serving(context, "member", args),
         CertificateCommand::Worker(args) => serving(context, "worker", args),
@@ -45,18 +70,44 @@ pub(super) fn run(context: &Context, command: CertificateCommand) -> Result<()> 
             let (what, purpose, addresses) = ("client", Purpose::Client, Vec::new());
             let made = CertificateRequest { what, purpose, name, addresses, days };
             made.write(context, &place.dir)?;
-            let file = profile::write(&place.dir, &made.name, &context.global.endpoints)?;
-            let file = file.display().to_string();
-            let line = format!("profile for commands: export QUORATE_PROFILE={file}");
-            context
-                .output
-                .one(&line, &json!({ "kind": "profile", "name": made.name, "file": file }))
+            write_profile(context, &place.dir, &made.name, &context.global.endpoints)
         }
         CertificateCommand::Renew { names, place, days } => {
             let names = if names.is_empty() { all(&place.dir)? } else { names };
             renew(context, &place.dir, &names, days)
         }
     }
+}
+
+/// The certificates with which a cluster at these hosts can start. None without hosts.
+fn first_requests(hosts: &[String]) -> Vec<CertificateRequest> {
+    if hosts.is_empty() {
+        return Vec::new();
+    }
+    let request = |what, purpose, name: &str, addresses| CertificateRequest {
+        what,
+        purpose,
+        name: name.to_owned(),
+        addresses,
+        days: FIRST_DAYS,
+    };
+    vec![
+        request("member", Purpose::Member, COORDINATOR, hosts.to_vec()),
+        request("client", Purpose::Client, ADMIN, Vec::new()),
+    ]
+}
+
+fn client_endpoint(host: &str) -> String {
+    match host.parse() {
+        Ok(ip) => SocketAddr::new(ip, CLIENT_PORT).to_string(),
+        Err(_) => format!("{host}:{CLIENT_PORT}"),
+    }
+}
+
+fn write_profile(context: &Context, dir: &Path, name: &str, endpoints: &[String]) -> Result<()> {
+    let file = profile::write(dir, name, endpoints)?.display().to_string();
+    let line = format!("profile for commands: export QUORATE_PROFILE={file}");
+    context.output.one(&line, &json!({ "kind": "profile", "name": name, "file": file }))
 }
 
 fn serving(context: &Context, what: &'static str, args: ServingCertificate) -> Result<()> {
@@ -78,18 +129,28 @@ struct CertificateRequest {
 
 impl CertificateRequest {
     fn write(&self, context: &Context, dir: &Path) -> Result<()> {
-        let Self { what, purpose, name, addresses, days } = self;
+        let issued = self.issue(&authority(dir)?, dir)?;
+        self.save(context, dir, &issued)
+    }
+
+    /// Signs the certificate, unless `dir` has one of that name. Writes nothing.
+    fn issue(&self, authority: &Authority, dir: &Path) -> Result<Issued> {
+        let Self { purpose, name, addresses, days, .. } = self;
         let pair = holder_pair(dir, name)?;
         if pair.key.exists() || pair.certificate.exists() {
             let message = format!("{} already has a certificate for {name}", dir.display());
             let hint = format!("`quorate certificate renew {name}` renews it");
             return Err(Failure::rejected(message).hint(hint).into());
         }
-        let authority = authority(dir)?;
         let made = authority.sign(*purpose, name, addresses, DAY * *days).map_err(usage_error)?;
-        verify(&authority, name, &made)?;
-        pair.write(&made)?;
-        report(context, what, name, &pair, &made)
+        verify(authority, name, &made)?;
+        Ok(made)
+    }
+
+    fn save(&self, context: &Context, dir: &Path, issued: &Issued) -> Result<()> {
+        let pair = holder_pair(dir, &self.name)?;
+        pair.write(issued)?;
+        report(context, self.what, &self.name, &pair, issued)
     }
 }
 

@@ -14,7 +14,9 @@ struct ChosenRow {
 }
 
 pub(super) async fn run(context: &Context, args: Choose) -> Result<()> {
-    let server = args.config.as_deref().map(load).transpose()?;
+    // This command opens no data, so it does not matter where the file's `data_dir` leads.
+    let any_dir = Some(".".as_ref());
+    let server = args.config.as_deref().map(|file| load(file, any_dir)).transpose()?;
     let prober = Prober::of(server.as_slice());
     let prober = prober.map_err(|error| Failure::usage(format!("security: {error}")))?;
 

@@ -1,6 +1,6 @@
 //! `config`: validates configuration files and prints a sample, without contacting a cluster.
 
-use std::{iter, path::Path};
+use std::path::Path;
 
 use anyhow::Result;
 use quorate_node::{
@@ -17,7 +17,7 @@ use crate::{args::ConfigCommand, failure::Failure, output::note};
 const DEFAULT: &str = include_str!("../../samples/full.toml");
 
 /// What three machines need. Everything else has a default.
-const MINIMAL: &str = r#"# The same file on all three machines. Without [security], anybody who reaches these ports can change everything.
+const MINIMAL: &str = r#"# The same file on all three machines.
 node.data_dir = "/var/lib/quorate"
 listen.client = "[::]:7101"
 listen.peer = "[::]:7201"
@@ -25,6 +25,13 @@ listen.peer = "[::]:7201"
 listen.metrics = "[::]:7301"
 # The three machines, each with the port of listen.peer.
 cluster.seeds = ["10.0.0.1:7201", "10.0.0.2:7201", "10.0.0.3:7201"]
+# `quorate certificate init --coordinators HOST,HOST,HOST` creates these files. Put them next to this one.
+security.mode = "tls"
+security.ca = "ca.pem"
+security.certificate = "coordinator.pem"
+security.key = "coordinator.key"
+security.members = ["coordinator"]
+security.admin = "admin"
 "#;
 
 /// Runs a `config` subcommand.
@@ -44,12 +51,12 @@ pub(super) fn run(context: &Context, command: ConfigCommand) -> Result<()> {
     }
 }
 
-/// Loads a coordinator's configuration, with overrides from the environment.
+/// Loads a coordinator's configuration, with overrides from the environment and from `--data-dir`.
 ///
 /// # Errors
 /// Fails with a usage [`Failure`] that names the file.
-pub(super) fn load(file: &Path) -> Result<Config, Failure> {
-    let server = Config::load(file).map_err(|error| match error {
+pub(super) fn load(file: &Path, data_dir: Option<&Path>) -> Result<Config, Failure> {
+    let server = Config::load_with_data_dir(file, data_dir).map_err(|error| match error {
         ConfigError::Read { .. } => Failure::usage(error.to_string()),
         _ => Failure::usage(format!("{}: {error}", file.display())),
     })?;
@@ -64,6 +71,14 @@ pub(super) fn load(file: &Path) -> Result<Config, Failure> {
     Ok(server)
 }
 
+/// Returns a file that `[security]` needs and that is not on this machine.
+pub(super) fn missing_certificate(server: &Config) -> Option<&Path> {
+    let security = &server.security;
+    security.files()?;
+    let files = [&security.ca, &security.certificate, &security.key];
+    files.into_iter().find(|file| !file.exists()).map(|file| file.as_path())
+}
+
 /// A file whose certificates were checked.
 struct Checked {
     name: String,
@@ -73,9 +88,7 @@ struct Checked {
 
 /// Checks the certificates if they are on this machine, also against the files of the same cluster in `checked`.
 fn check_certificates(name: &str, server: &Config, checked: &mut Vec<Checked>) -> Result<()> {
-    let Some(files) = server.security.files() else { return Ok(()) };
-    let own = files.own.iter().flat_map(|(certificate, key)| [certificate, key]);
-    if let Some(missing) = iter::once(&files.ca).chain(own).find(|file| !file.exists()) {
+    if let Some(missing) = missing_certificate(server) {
         note(&format!(
             "warning: {name}: certificates not checked: {} does not exist",
             missing.display()
@@ -108,7 +121,7 @@ fn are_peers(one: &Config, other: &Config) -> bool {
 }
 
 fn check(context: &Context, file: &Path, checked: &mut Vec<Checked>) -> Result<Config> {
-    let (name, config) = (file.display(), load(file)?);
+    let (name, config) = (file.display(), load(file, None)?);
     check_certificates(&name.to_string(), &config, checked)?;
     let (member, cluster) = (config.node.id, &config.cluster.name);
     let mut row = json!({

@@ -77,10 +77,7 @@ pub(super) async fn run(context: &Context, args: Recover) -> Result<()> {
 fn configuration(args: &Recover) -> Result<Option<Config>, Failure> {
     let Some(file) = &args.config else { return Ok(None) };
     let usage = |error| Failure::usage(format!("{}: {error}", file.display()));
-    let mut server = load(file)?;
-    if let Some(dir) = &args.data_dir {
-        server.set_data_dir(dir).map_err(usage)?;
-    }
+    let mut server = load(file, args.data_dir.as_deref())?;
     if server.seeds.is_none() {
         server = rejoin::follow(server).map_err(usage)?;
     }

@@ -1,6 +1,6 @@
 //! What the `quorate` crate needs to embed a coordinator, and the simulation to run one.
 
-use std::sync::Arc;
+use std::{io, net::SocketAddr, sync::Arc};
 
 use futures::future::BoxFuture;
 use quorate_control::coordinator::Coordinator;
@@ -8,7 +8,7 @@ pub use quorate_control::health::why_unusable;
 pub use quorate_grpc::service::keys::direct::{DirectReads, DirectStore};
 pub use quorate_replica::config::open_certificates;
 use quorate_replica::{
-    config::{Config, Listeners},
+    config::{self, Config, Listeners},
     security::Security,
     store::Store,
     transport::Transport,
@@ -39,6 +39,20 @@ impl Sockets {
     #[must_use]
     pub fn new(peer: TcpListener, client: Option<TcpListener>, http: Option<TcpListener>) -> Self {
         Self { peer, client, http }
+    }
+
+    /// Returns the address of a socket that is open to other machines, although `security` does not allow that.
+    ///
+    /// # Errors
+    /// Fails if the address of a socket cannot be read.
+    pub fn unprotected(&self, security: &config::Security) -> io::Result<Option<SocketAddr>> {
+        for socket in [&self.peer].into_iter().chain(&self.client).chain(&self.http) {
+            let address = socket.local_addr()?;
+            if config::is_unprotected(security, address) {
+                return Ok(Some(address));
+            }
+        }
+        Ok(None)
     }
 }
 

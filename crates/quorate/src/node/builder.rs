@@ -28,10 +28,12 @@ type Configure = Box<dyn FnOnce(&mut Config) + Send>;
 pub struct NodeBuilder {
     name: String,
     data_dir: PathBuf,
-    peer: Listen,
+    /// `None`: [`DEFAULT_LISTEN`].
+    peer: Option<Listen>,
     client: Option<String>,
     http: Option<String>,
     seeds: Vec<String>,
+    is_alone: bool,
     start_timeout: Duration,
     changes: Vec<Configure>,
     wrap: internal::WrapTransport,
@@ -47,10 +49,11 @@ impl NodeBuilder {
         Self {
             name: name.to_owned(),
             data_dir,
-            peer: Listen::Address(DEFAULT_LISTEN.to_owned()),
+            peer: None,
             client: None,
             http: None,
             seeds: Vec::new(),
+            is_alone: false,
             start_timeout: Duration::MAX,
             changes: Vec::new(),
             wrap: Box::new(|transport| transport),
@@ -58,14 +61,17 @@ impl NodeBuilder {
     }
 
     /// Sets the `host:port` on which the node listens for other members. The default is
-    /// `127.0.0.1:7201`.
+    /// `127.0.0.1:7201`. A node that sets it also needs [`NodeBuilder::seeds`] or [`NodeBuilder::alone`].
+    ///
+    /// If any of the node's addresses is not a loopback address, it needs [`NodeBuilder::tls`] or
+    /// [`NodeBuilder::plain`].
     pub fn listen(self, address: impl ToString) -> Self {
-        Self { peer: Listen::Address(address.to_string()), ..self }
+        Self { peer: Some(Listen::Address(address.to_string())), ..self }
     }
 
     /// Like [`NodeBuilder::listen`], on a bound socket. Tests use it to learn free ports in advance.
     pub fn listen_on(self, socket: std::net::TcpListener) -> Self {
-        Self { peer: Listen::Socket(socket), ..self }
+        Self { peer: Some(Listen::Socket(socket)), ..self }
     }
 
     /// Sets the address at which other members reach this node, if that is neither its listen
@@ -77,9 +83,15 @@ impl NodeBuilder {
 
     /// Sets the peer addresses of the founding members, usually three. They bootstrap the cluster
     /// once all of them are running, and are its voters. Any other copy joins as a non-voting
-    /// member. Without seeds, this node forms a single-node cluster.
+    /// member.
     pub fn seeds(self, seeds: impl IntoIterator<Item = impl ToString>) -> Self {
         Self { seeds: seeds.into_iter().map(|seed| seed.to_string()).collect(), ..self }
+    }
+
+    /// Makes this node a cluster of one, without seeds. Do not use it in a service that runs as several
+    /// copies: each copy would have its own keys, and each would hold every lock.
+    pub fn alone(self) -> Self {
+        Self { is_alone: true, ..self }
     }
 
     /// Also serves gRPC clients, such as the `quorate` command and Python, at this address.
@@ -114,6 +126,12 @@ impl NodeBuilder {
             (security.ca, security.certificate, security.key) = files;
             (security.mode, security.members) = (Some(SecurityMode::Tls), members);
         })
+    }
+
+    /// Allows addresses other than loopback without TLS. Anyone who can reach them can read and change
+    /// everything, so use it only on a trusted network.
+    pub fn plain(self) -> Self {
+        self.configure(|server| server.security.mode = Some(SecurityMode::Plain))
     }
 
     /// Promotes a non-voting member in place of a voter that has been unreachable for `delay`. Off
@@ -171,11 +189,11 @@ impl NodeBuilder {
             // A single dedicated thread: calls cannot delay it, and a heartbeat wakes no second thread.
             let consensus = Threads::start(1, Some(JOIN_MAX)).map_err(StartError::other)?;
             let (waiting, waits_for) = watch::channel("the data directory".to_owned());
-            let (limit, data_dir) = (self.start_timeout, self.data_dir.clone());
+            let limit = self.start_timeout;
             let started = timeout(limit, async {
                 let serving = self.serve(threads.handle().clone(), waiting.clone());
                 let serving = consensus.handle().spawn(serving);
-                let (coordinator, security) = serving
+                let (coordinator, security, data_dir) = serving
                     .await
                     .map_err(|error| StartError::of(StartErrorKind::Other, error))??;
                 let node = assemble(coordinator, security, threads, consensus)
@@ -192,15 +210,29 @@ impl NodeBuilder {
     }
 
     /// Starts the coordinator. Runs on the consensus thread, which then drives the peer socket.
+    /// Also returns the client's credentials and the resolved data directory.
     async fn serve(
         self,
         services: Handle,
         waiting: watch::Sender<String>,
-    ) -> Result<(quorate_node::Node, Security), StartError> {
+    ) -> Result<(quorate_node::Node, Security, PathBuf), StartError> {
         let name = Name::new(&self.name).map_err(|error| invalid(error).context("cluster name"))?;
         let mut server = Config::seeded(name, self.data_dir, self.seeds);
         self.changes.into_iter().for_each(|change| change(&mut server));
-        let peer = match self.peer {
+        let data_dir = server.node.data_dir.clone();
+        server.set_data_dir(&data_dir).map_err(invalid)?;
+        match (self.is_alone, has_seeds(&server)) {
+            (true, true) => return Err(refused("call either seeds or alone, not both")),
+            (false, false) if self.peer.is_some() => {
+                return Err(refused(
+                    "the node has a listen address but no seeds, so each copy would be a cluster of its \
+                     own: call seeds with the addresses of the first copies, or alone if there is only one",
+                ));
+            }
+            _ => {}
+        }
+
+        let peer = match self.peer.unwrap_or_else(|| Listen::Address(DEFAULT_LISTEN.to_owned())) {
             Listen::Address(address) => bind(&address).await?,
             Listen::Socket(socket) => {
                 socket.set_nonblocking(true).map_err(StartError::of_socket)?;
@@ -210,13 +242,22 @@ impl NodeBuilder {
         let client = futures::future::OptionFuture::from(self.client.as_deref().map(bind));
         let http = futures::future::OptionFuture::from(self.http.as_deref().map(bind));
         let sockets = Sockets::new(peer, client.await.transpose()?, http.await.transpose()?);
+        if let Some(address) =
+            sockets.unprotected(&server.security).map_err(StartError::of_socket)?
+        {
+            return Err(refused(&format!(
+                "anyone who reaches {address} would get in without authentication: call tls, or, if \
+                 only trusted machines can reach it, plain"
+            )));
+        }
+
         let (files, data_dir) = (server.security.files(), server.node.data_dir.clone());
         let node = internal::serve_wrapped(server, sockets, services, waiting, self.wrap)
             .await
             .map_err(|cause| StartError::of_coordinator(cause, &data_dir))?;
         // The client needs no certificate, but the links of a worker or caller that it starts do.
         let security = files.map(Security::read).transpose().map_err(invalid)?;
-        Ok((node, security.unwrap_or_default()))
+        Ok((node, security.unwrap_or_default(), data_dir))
     }
 }
 
@@ -231,6 +272,15 @@ impl std::fmt::Debug for NodeBuilder {
         builder.field("name", &self.name).field("data_dir", &self.data_dir);
         builder.field("seeds", &self.seeds).finish_non_exhaustive()
     }
+}
+
+/// Whether the configuration says where the other members are. `configure` may have replaced the seeds by a member list.
+fn has_seeds(server: &Config) -> bool {
+    server.seeds.as_ref().is_none_or(|seeds| !seeds.addresses.is_empty())
+}
+
+fn refused(message: &str) -> StartError {
+    StartError::new(StartErrorKind::Config, message.to_owned())
 }
 
 fn invalid(cause: impl std::error::Error + Send + Sync + 'static) -> StartError {

@@ -3,7 +3,7 @@
 use std::{error::Error as _, io, time::Duration};
 
 use quorate::{
-    Error, Node, ShardEvent, StartErrorKind, ValueEvent,
+    Error, Node, NodeBuilder, ShardEvent, StartErrorKind, ValueEvent,
     store::{ErrorKind, SessionOptions, Start, WatchEvent, WatchOptions, WriteOutcome},
 };
 use quorate_testkit::internal::{soon, until};
@@ -108,6 +108,49 @@ async fn a_failed_start_names_the_address_name_or_directory_at_fault() {
     assert!(shared.contains(rig.dir(0).to_str().unwrap()), "{shared}");
 }
 
+/// Returns the message with which the builder's configuration is refused.
+async fn refusal(builder: NodeBuilder) -> String {
+    let error = builder.try_start().await.unwrap_err();
+    assert_eq!(error.kind(), StartErrorKind::Config, "{error}");
+    error.to_string()
+}
+
+#[tokio::test]
+async fn a_node_with_a_listen_address_needs_seeds_or_alone() {
+    let rig = Rig::new(1);
+    let builder = || Node::builder("shop", rig.dir(0)).listen("127.0.0.1:0");
+    for forgetful in [builder(), builder().seeds(Vec::<String>::new())] {
+        let said = refusal(forgetful).await;
+        assert!(said.contains("seeds") && said.contains("alone"), "{said}");
+    }
+    assert!(refusal(rig.builder(0).alone()).await.contains("not both"));
+    assert!(!rig.dir(0).exists());
+}
+
+#[tokio::test]
+async fn a_node_refuses_every_address_beyond_loopback_without_tls_or_plain() {
+    let rig = Rig::new(1);
+    // The sockets are closed before they accept a connection.
+    let any = "0.0.0.0:0";
+    for open in [
+        rig.builder(0).listen(any),
+        rig.builder(0).listen_on(std::net::TcpListener::bind(any).unwrap()),
+        rig.builder(0).listen_clients(any),
+        rig.builder(0).listen_http(any),
+    ] {
+        let said = refusal(open).await;
+        assert!(said.contains("call tls") && said.contains("plain"), "{said}");
+    }
+    let both = rig.builder(0).tls("ca.pem", "a.pem", "a.key", ["a"]).plain();
+    assert!(refusal(both).await.contains("security.mode"));
+}
+
+#[tokio::test]
+async fn a_node_refuses_a_data_directory_with_a_variable() {
+    let builder = Node::builder("shop", "${HOME}/shop").listen("127.0.0.1:0").alone();
+    assert!(refusal(builder).await.contains("without variables"));
+}
+
 #[tokio::test]
 #[ignore = "slow"]
 async fn a_start_error_has_a_kind_and_a_source() {
@@ -116,7 +159,11 @@ async fn a_start_error_has_a_kind_and_a_source() {
     for (builder, kind, has_io_source) in [
         (rig.builder(1).listen(rig.peer(0)), StartErrorKind::Listen, true),
         (Node::builder("my shop", rig.dir(1)), StartErrorKind::Config, false),
-        (Node::builder("shop", file.path()).listen("127.0.0.1:0"), StartErrorKind::Storage, true),
+        (
+            Node::builder("shop", file.path()).listen("127.0.0.1:0").alone(),
+            StartErrorKind::Storage,
+            true,
+        ),
         (rig.builder(0).listen(rig.peer(1)), StartErrorKind::Locked, false),
         (alone.builder(0).start_timeout(Duration::from_millis(50)), StartErrorKind::Timeout, false),
     ] {

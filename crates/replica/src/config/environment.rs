@@ -82,6 +82,12 @@ pub(super) fn overlay(
     Ok(file)
 }
 
+/// Returns the fields that the variables set, such as `node.data_dir`.
+pub(super) fn fields(variables: &[(String, String)]) -> Vec<String> {
+    let paths = variables.iter().filter_map(|(variable, value)| path(variable, value));
+    paths.map(|(section, field)| format!("{section}.{field}")).collect()
+}
+
 /// Returns the section and field that a variable sets, or `None` if it is not a configuration
 /// variable.
 fn path(variable: &str, value: &str) -> Option<(&'static str, String)> {

@@ -11,11 +11,11 @@ mod actions;
 mod environment;
 mod etcd;
 mod file;
-mod home;
 mod http;
 mod initial;
 mod listeners;
 mod number;
+mod paths;
 mod reserved;
 mod section;
 mod security;
@@ -29,6 +29,7 @@ use std::{
 };
 
 use quorate_core::{MemberId, Name, base::text_file};
+use quorate_platform::path::PathReader;
 
 pub use actions::{RecoveryAction, RecoveryActions};
 pub use etcd::EtcdLimits;
@@ -40,7 +41,7 @@ pub use section::{
     Advertise, Cluster, Health, Limits, Listen, Log, LogFormat, Member, Metrics, Node, Raft,
     Storage,
 };
-pub use security::{NameSource, Security, SecurityMode, open_certificates};
+pub use security::{NameSource, Security, SecurityMode, is_unprotected, open_certificates};
 pub use seeds::Seeds;
 pub use validate::Problem;
 pub(crate) use validate::is_address;
@@ -181,34 +182,68 @@ impl Config {
         variables: impl IntoIterator<Item = (String, String)>,
     ) -> Result<Self, ConfigError> {
         let variables: Vec<_> = variables.into_iter().collect();
-        let home = variables.iter().find(|(name, _)| name == "HOME").map(|(_, home)| home.clone());
-        let mut config =
-            Self::try_from(environment::overlay(file::parse(text)?, text, variables)?)?;
+        let home = variables.iter().find(|(name, _)| name == "HOME").map(|(_, home)| home.into());
+        let mut config = Self::parse(text, &variables)?;
 
-        config.security = config.security.expand_home(home.as_deref())?;
-        config.node.data_dir =
-            home::expand("node.data_dir", &config.node.data_dir, home.as_deref())?;
+        paths::resolve(&mut config, &PathReader { home, base: PathBuf::new() }, &[])?;
         config.validate()?;
         Ok(config)
     }
 
     /// Reads a file, applies overrides from the process environment, and validates the result.
+    /// Relative paths in the file start at the file's directory.
     ///
     /// # Errors
-    /// Fails with a [`ConfigError`] if the file is unreadable or the configuration is invalid.
+    /// Fails with a [`ConfigError`] if the file is unreadable or the configuration is invalid. Also fails
+    /// if a relative `node.data_dir`, taken from the working directory, leads to other data.
     pub fn load(path: &Path) -> Result<Self, ConfigError> {
-        Self::from_toml_with(&text_of(path)?, environment::variables()?)
+        Self::load_with_data_dir(path, None)
     }
 
-    /// Overrides the data directory, as the command-line flag does. Expands a leading `~/`, which a
-    /// shell does not do in `--data-dir=~/data`.
+    /// Like [`Config::load`]. `data_dir` overrides `node.data_dir`, as the command-line flag does.
     ///
     /// # Errors
-    /// Fails with [`ConfigError::Invalid`] if `path` begins with `~/` and `HOME` is not set.
+    /// Same as [`Config::load`].
+    pub fn load_with_data_dir(path: &Path, data_dir: Option<&Path>) -> Result<Self, ConfigError> {
+        let variables = environment::variables()?;
+        let mut config = Self::parse(&text_of(path)?, &variables)?;
+        let mut overridden = environment::fields(&variables);
+        if let Some(dir) = data_dir {
+            config.node.data_dir = dir.to_owned();
+            overridden.push(paths::DATA_DIR.to_owned());
+        }
+
+        let written = config.node.data_dir.clone();
+        let directory = paths::directory_of(path)
+            .map_err(|source| ConfigError::Read { path: path.to_owned(), source })?;
+        paths::resolve(&mut config, &PathReader::new(directory), &overridden)?;
+        config.validate()?;
+
+        let is_from_file = overridden.iter().all(|field| field != paths::DATA_DIR);
+        if is_from_file && config.node.data_dir.is_relative() {
+            let rule = "an absolute path, because the configuration is not a file in a directory";
+            return Err(paths::invalid(paths::DATA_DIR, &written, rule.to_owned()));
+        }
+        paths::check_no_data_is_left(&written, &config.node.data_dir)?;
+        Ok(config)
+    }
+
+    /// Overrides the data directory. Expands a leading `~/`, and leaves any other relative path
+    /// relative to the working directory.
+    ///
+    /// # Errors
+    /// Fails with [`ConfigError::Invalid`] if `path` has a variable such as `${HOME}`, or begins with
+    /// `~/` while `HOME` is not set or a folder named `~` holds data at that path.
     pub fn set_data_dir(&mut self, path: &Path) -> Result<(), ConfigError> {
-        let home = std::env::var("HOME").ok();
-        self.node.data_dir = home::expand("node.data_dir", path, home.as_deref())?;
+        let resolved = paths::read(&PathReader::new(""), paths::DATA_DIR, path)?;
+        paths::check_no_data_is_left(path, &resolved)?;
+        self.node.data_dir = resolved;
         Ok(())
+    }
+
+    /// Parses a configuration with its overrides. Its paths are as they were written.
+    fn parse(text: &str, variables: &[(String, String)]) -> Result<Self, ConfigError> {
+        Self::try_from(environment::overlay(file::parse(text)?, text, variables.iter().cloned())?)
     }
 
     /// Validates the configuration.

@@ -1,6 +1,8 @@
 //! `[security]`: TLS and authentication.
+//!
+//! Invariant: other machines can connect without authentication only if the user wrote a mode that allows it.
 
-use std::path::{Path, PathBuf};
+use std::{net::SocketAddr, path::PathBuf};
 
 use quorate_core::AccountName;
 use quorate_tls::{
@@ -9,14 +11,16 @@ use quorate_tls::{
 };
 use serde::Deserialize;
 
-use super::{Config, ConfigError, home, validate::Check};
+use super::{Config, Listen, validate::Check};
 
-/// `[security]`: TLS and authentication. Without this section, all connections are plaintext.
+/// `[security]`: TLS and authentication. Without this section, all connections are plaintext, and
+/// the coordinator listens only on loopback addresses.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 #[non_exhaustive]
 pub struct Security {
-    /// Which connections are accepted. `None` (not configured) behaves like `plain`.
+    /// Which connections are accepted. `None` (not configured) is plaintext, and is valid only on
+    /// loopback addresses and without the other fields.
     pub mode: Option<SecurityMode>,
     /// PEM file with the trusted CA certificates.
     pub ca: PathBuf,
@@ -60,7 +64,7 @@ pub enum NameSource {
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
 pub enum SecurityMode {
-    /// Plaintext only.
+    /// Plaintext only, on any address: whoever can connect may do everything.
     Plain,
     /// Both TLS and plaintext, for migrating a cluster from one to the other.
     Both,
@@ -102,18 +106,43 @@ impl Security {
         }
     }
 
-    /// Expands a leading `~/` in each path.
-    pub(super) fn expand_home(self, home: Option<&str>) -> Result<Self, ConfigError> {
-        let at = |field, path: &Path| home::expand(field, path, home);
-        Ok(Self {
-            ca: at("security.ca", &self.ca)?,
-            certificate: at("security.certificate", &self.certificate)?,
-            key: at("security.key", &self.key)?,
-            ..self
-        })
+    /// Refuses listen addresses that the mode does not allow. One choice covers all, so it names only the first.
+    pub(super) fn check_listen(&self, listen: &Listen, check: &mut Check) {
+        let listeners =
+            [("client", listen.client), ("peer", listen.peer), ("metrics", listen.metrics)];
+        let open = listeners.into_iter().find(|(_, address)| is_unprotected(self, *address));
+        // With a half-filled section, `check_mode` says what to do.
+        if let Some((name, address)) = open
+            && *self == Self::default()
+        {
+            let rule = "a loopback address, or anyone who reaches it would get in without authentication. \
+                        Either turn on TLS (`quorate config default --minimal` shows how), or, if only \
+                        trusted machines can reach it, set security.mode = \"plain\"";
+            check.require(false, format!("listen.{name}"), rule, address);
+        }
+    }
+
+    /// Refuses a section that looks like protection and gives none. Assuming `tls` instead would cut an upgraded
+    /// coordinator off from its plaintext peers.
+    fn check_mode(&self, check: &mut Check) {
+        let files = [&self.ca, &self.certificate, &self.key];
+        let has_files = files.iter().any(|path| !path.as_os_str().is_empty());
+        let choices = "\"tls\", or \"both\" while a running cluster changes over to TLS";
+        match self.mode {
+            None => {
+                let rule = format!("{choices}: without it, the rest of [security] has no effect");
+                check.require(*self == Self::default(), "security.mode", rule, "(not set)");
+            }
+            Some(SecurityMode::Plain) => {
+                let rule = format!("{choices}. To run without TLS, remove ca, certificate and key");
+                check.require(!has_files, "security.mode", rule, "\"plain\"");
+            }
+            Some(SecurityMode::Both | SecurityMode::Tls) => {}
+        }
     }
 
     pub(super) fn check(&self, check: &mut Check) {
+        self.check_mode(check);
         let is_name = self.admin.is_empty() || self.admin().is_some();
         check.require(is_name, "security.admin", AccountName::RULE, &self.admin);
         if self.mode() == Mode::Plain {
@@ -134,6 +163,13 @@ impl Security {
             check.require(is_valid, format!("security.members[{at}]"), rule, name);
         }
     }
+}
+
+/// Returns whether a listener at `address` would let other machines in without authentication, although the user did
+/// not choose that. Such a listener must not serve.
+#[must_use]
+pub fn is_unprotected(security: &Security, address: SocketAddr) -> bool {
+    security.mode.is_none() && !address.ip().to_canonical().is_loopback()
 }
 
 /// Loads the certificate files and checks that a cluster can form with them. Also returns

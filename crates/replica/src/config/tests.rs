@@ -43,8 +43,7 @@ fn example_files_are_one_cluster() {
         assert_eq!(config.client_address(), config.listen.client.to_string());
         assert_eq!(config.peer_address(), config.listen.peer.to_string());
         // What the files show, commented or not, is what is in force without them.
-        let mut built = Config::new(config.node.id, &config.node.data_dir, config.cluster.clone());
-        built.security.mode = Some(SecurityMode::Plain);
+        let built = Config::new(config.node.id, &config.node.data_dir, config.cluster.clone());
         assert_eq!(*config, built, "node {id}");
     }
 }
@@ -351,6 +350,75 @@ fn a_data_directory_may_be_in_the_home_directory() {
 }
 
 #[test]
+fn paths_in_a_file_start_at_its_directory() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("node.toml");
+    let text = "cluster.seeds = []\n\
+                [security]\nmode = 'tls'\nca = 'ca.pem'\ncertificate = '/a.pem'\nkey = 'keys/a.key'\n\
+                members = ['a']\n\
+                [health]\nwebhook_url = 'http://a/'\nwebhook_request.bearer_token.file = 'token'\n";
+    std::fs::write(&file, text).unwrap();
+    std::fs::write(folder.path().join("token"), "secret").unwrap();
+
+    let config = Config::load(&file).unwrap();
+    assert_eq!(config.node.data_dir, folder.path().join("data/node1"));
+    assert_eq!(config.security.ca, folder.path().join("ca.pem"));
+    assert_eq!(config.security.certificate, Path::new("/a.pem"));
+    assert_eq!(config.security.key, folder.path().join("keys/a.key"));
+
+    let with_flag = Config::load_with_data_dir(&file, Some("here".as_ref())).unwrap();
+    assert_eq!(with_flag.node.data_dir, Path::new("here"));
+}
+
+#[test]
+fn a_variable_in_a_path_is_refused() {
+    for (line, field) in [
+        ("node.data_dir = '${HOME}/data'", "node.data_dir"),
+        ("security.key = '$HOME/a.key'", "security.key"),
+        ("health.webhook_request.ca_file = '${HOME}/ca.pem'", "health.webhook_request"),
+    ] {
+        let said =
+            Config::from_toml(&format!("cluster.seeds = []\n{line}")).unwrap_err().to_string();
+        assert!(said.starts_with(field) && said.contains("without variables"), "{said}");
+    }
+}
+
+#[test]
+fn listening_beyond_loopback_needs_a_mode() {
+    for listener in ["client", "peer", "metrics"] {
+        let read = |host: &str, security: &str| {
+            let text = format!("cluster.seeds = []\nlisten.{listener} = '{host}:1'\n{security}");
+            Config::from_toml(&text).map_err(|error| error.to_string())
+        };
+        for host in ["127.0.0.9", "[::1]", "[::ffff:127.0.0.1]"] {
+            read(host, "").unwrap();
+        }
+        for host in ["0.0.0.0", "[::]", "10.0.0.1", "[2001:db8::1]"] {
+            read(host, "security.mode = 'plain'").unwrap();
+            let said = read(host, "[security]").unwrap_err();
+            assert!(said.starts_with(&format!("listen.{listener} = ")), "{said}");
+            assert!(said.contains("TLS") && said.contains("mode = \"plain\""), "{said}");
+            read(host, "security.admin = 'alice'").unwrap_err();
+        }
+    }
+}
+
+#[test]
+fn certificates_need_a_mode_that_uses_them() {
+    let read = |mode: &str| {
+        let rest = "ca = 'a'\ncertificate = 'b'\nkey = 'c'\nmembers = ['a']\nadmin = 'alice'";
+        Config::from_toml(&format!("{MINIMAL}[security]\n{mode}\n{rest}"))
+    };
+    read("mode = 'tls'").unwrap();
+    read("mode = 'both'").unwrap();
+    for mode in ["", "mode = 'plain'"] {
+        let said = read(mode).unwrap_err().to_string();
+        assert!(said.starts_with("security.mode = "), "{said}");
+        assert!(said.contains("\"tls\"") && said.contains("\"both\""), "{said}");
+    }
+}
+
+#[test]
 fn files_are_read_as_editors_save_them() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("node.toml");
@@ -377,6 +445,7 @@ fn environment_wins_over_the_file() {
             ("QUORATE_DATA_DIR", "/data"),
             ("QUORATE_NODE_ID", "1"),
             ("QUORATE_LISTEN_CLIENT", "0.0.0.0:9000"),
+            ("QUORATE_SECURITY_MODE", "plain"),
             ("QUORATE_ADVERTISE_CLIENT", "a.example:9000"),
             ("QUORATE_RAFT_HEARTBEAT_MS", "200ms"),
             ("QUORATE_CLUSTER_NAME", "7"),

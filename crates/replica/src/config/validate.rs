@@ -41,6 +41,7 @@ pub(super) fn problems(config: &Config) -> Vec<Problem> {
     }
     let is_built = cfg!(feature = "etcd") || !config.etcd;
     check.require(is_built, "listen.etcd", "needs a build with the cargo feature `etcd`", true);
+    config.security.check_listen(&config.listen, &mut check);
     advertise(config, &mut check);
     match &config.seeds {
         Some(seeds) => seeds.check(config, &mut check),

@@ -219,8 +219,11 @@ pub(super) fn sync_dir(dir: &Path) -> io::Result<()> {
 
 pub(super) fn sync_with_parent(dir: &Path) -> io::Result<()> {
     sync_dir(dir)?;
-    match dir.canonicalize()?.parent() {
-        Some(parent) => sync_dir(parent),
-        None => Ok(()),
+    match dir.canonicalize()?.parent().map_or(Ok(()), sync_dir) {
+        // A parent that this user may enter but not list, as with mode 0711, cannot be opened for fsync.
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+            quorate_platform::sync_file_system(&File::open(dir)?)
+        }
+        synced => synced,
     }
 }

@@ -8,6 +8,7 @@ mod builtin;
 mod guarded;
 mod json;
 mod lines;
+mod paths;
 mod pipe;
 mod reader;
 mod reply;
@@ -18,6 +19,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use quorate_core::{base::text_file, internal::invisible_character};
 use quorate_http::RequestOptions;
+use quorate_platform::path::PathReader;
 use serde::Deserialize;
 
 pub(crate) use self::guarded::STOP_GRACE;
@@ -211,13 +213,15 @@ impl Components {
         if let Some(rule) = table.broken_rule() {
             return Err(ComponentsError::Rule { component, rule });
         }
+        let unusable = |why| ComponentsError::Syntax(format!("[{component}] {why}"));
+        table.read_paths(&PathReader::new("")).map_err(unusable)?;
+
         let spec = CommandSpec {
             component: component.clone(),
             command: table.command.clone().unwrap_or_default(),
             ok: table.ok.clone().unwrap_or(vec![0]),
             is_streaming: table.batch.is_none(),
         };
-        let unusable = |why| ComponentsError::Syntax(format!("[{component}] {why}"));
         if let Some(source) = table.source.take() {
             let maker = table.source_maker(source, spec).map_err(unusable)?;
             return Ok(self.with_source(component, maker));

@@ -32,6 +32,17 @@ pub(super) struct Broker {
     user_info: Option<(String, Option<String>)>,
 }
 
+impl BrokerOptions {
+    /// Returns the paths of all files that the table names.
+    pub(crate) fn paths_mut(&mut self) -> Vec<&mut PathBuf> {
+        let secrets = [&mut self.username, &mut self.password, &mut self.token, &mut self.nkey];
+        let files =
+            [&mut self.credentials_file, &mut self.ca_file, &mut self.certificate, &mut self.key];
+        let of_secrets = secrets.into_iter().flatten().filter_map(Secret::path_mut);
+        of_secrets.chain(files.into_iter().flatten()).collect()
+    }
+}
+
 impl Broker {
     /// Checks everything that can be checked without a server. `urls` are separated by commas.
     pub(super) fn new(urls: &Secret, options: BrokerOptions) -> Result<Self, String> {

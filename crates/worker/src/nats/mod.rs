@@ -47,6 +47,12 @@ mod disabled {
     #[derive(Debug, Clone, Default, serde::Deserialize)]
     pub(crate) struct BrokerOptions {}
 
+    impl BrokerOptions {
+        pub(crate) fn paths_mut(&mut self) -> Vec<&mut std::path::PathBuf> {
+            Vec::new()
+        }
+    }
+
     pub(crate) fn source(
         _: &Secret,
         _: BrokerOptions,

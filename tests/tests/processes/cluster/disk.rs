@@ -1,7 +1,7 @@
 //! A cluster whose disks fill up rejects growth, keeps running, and recovers through deletes. A coordinator whose
 //! disk fails stops with a message and an exit code, and never continues with what it may have lost.
 
-use std::{fs, path::Path, time::Duration};
+use std::{fs, os::unix::fs::PermissionsExt as _, path::Path, time::Duration};
 
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
@@ -422,4 +422,30 @@ fn ensures_stopped(cluster: &mut Cluster, id: MemberId, says: &str) -> Result<()
     ensure!(status.code() == Some(1), "it ended with {status}; {log}");
     ensure!(log.contains("this coordinator has stopped") && log.contains(says), "{log}");
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn a_data_directory_opens_below_a_parent_that_cannot_be_listed() -> Result<()> {
+    if quorate_skip::missing_programs(&["setpriv"]) {
+        return Ok(());
+    }
+    let mut cluster = Cluster::prepare(1)?;
+    let id = MemberId(1);
+    fs::create_dir_all(cluster.data_dir(id))?;
+    let parent = cluster.data_dir(id).parent().context("it has a parent")?.to_owned();
+    // Modes bind root only once it has dropped its capabilities.
+    let unprivileged: &[&str] = match rustix::process::geteuid().is_root() {
+        true => &["setpriv", "--bounding-set=-all", "--inh-caps=-all"],
+        false => &[],
+    };
+
+    fs::set_permissions(&parent, fs::Permissions::from_mode(0o311))?;
+    let started = async {
+        cluster.spawn_under(id, unprivileged)?;
+        cluster.wait_healthy().await.map(drop)
+    };
+    let started = started.await;
+    fs::set_permissions(&parent, fs::Permissions::from_mode(0o700))?;
+    started
 }

@@ -10,7 +10,10 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use quorate_core::MemberId;
 use quorate_node::config::Config;
-use quorate_tests::{cluster::Cluster, command::finish};
+use quorate_tests::{
+    cluster::{Cluster, binary},
+    command::finish,
+};
 
 fn read(name: &str) -> Result<String> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().context("the root is above")?;
@@ -74,6 +77,16 @@ fn systemd_accepts_the_unit_file() -> Result<()> {
     Ok(())
 }
 
+#[test]
+#[ignore = "slow"]
+fn the_file_of_the_unit_is_the_minimal_one_with_three_seeds() -> Result<()> {
+    let printed = finish(Command::new(binary()?).args(["config", "default", "--minimal"]))?;
+    let config = Config::from_toml(&read("systemd/node.toml")?)?;
+    ensure!(config == Config::from_toml(&printed.stdout)?);
+    ensure!(config.seeds.is_some_and(|seeds| seeds.addresses.len() == 3));
+    Ok(())
+}
+
 /// A unit between the end of the boot and the coordinator makes a cycle exactly if the boot waits for the coordinator.
 #[test]
 #[ignore = "slow"]
@@ -108,7 +121,9 @@ fn the_container_listens_on_all_interfaces_and_runs_the_command_of_the_unit() ->
         let value = value.trim_end_matches('\\').trim_end();
         name.starts_with("QUORATE_").then(|| (name.to_owned(), value.to_owned()))
     });
-    let config = Config::from_toml_with(&read("node1.toml")?, variables)?;
+    let unprotected = Config::from_toml_with(&read("node1.toml")?, variables.clone());
+    ensure!(unprotected.is_err_and(|error| error.to_string().contains("security.mode")));
+    let config = Config::from_toml_with(&read("secured/node1.toml")?, variables)?;
     ensure!(config.node.data_dir == Path::new("/var/lib/quorate"), "{:?}", config.node);
     for address in [config.listen.client, config.listen.peer, config.listen.metrics] {
         ensure!(address.ip().is_unspecified(), "{address}");

@@ -31,6 +31,12 @@ initial_members = [
 ]
 "#;
 
+/// A cluster of one, with the default data directory.
+const ALONE: &str = r#"
+listen = { client = "127.0.0.1:0", peer = "127.0.0.1:0", metrics = "127.0.0.1:0" }
+cluster.seeds = []
+"#;
+
 fn serve(file: &str) -> Ran {
     run(NOWHERE, &["serve", "--config", file], b"")
 }
@@ -47,6 +53,33 @@ fn bad_configurations_are_usage_errors_that_name_the_field() {
     let file = config(dir.path(), CONFIG);
     run(NOWHERE, &["serve", "--config", &file, "--log", "quorate=shout"], b"")
         .fails(2, &["log filter"]);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_relative_data_directory_starts_at_the_file_and_data_at_the_working_directory_is_not_left() {
+    let (dir, elsewhere) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let file = config(dir.path(), ALONE);
+    let serve_in = |working: &Path| {
+        let mut serve = command();
+        serve.current_dir(working).args(["serve", "--config", &file]);
+        serve
+    };
+    let serving = Running::start(&mut serve_in(elsewhere.path()));
+    until_blocking("data next to the file", || dir.path().join("data/node1/identity").exists());
+    drop(serving);
+
+    // This is where the last release kept it.
+    fs::rename(dir.path().join("data"), elsewhere.path().join("data")).unwrap();
+    let refused = serve_in(elsewhere.path()).output().unwrap();
+    let said = String::from_utf8_lossy(&refused.stderr);
+    assert_eq!(refused.status.code(), Some(2), "{said}");
+    assert!(said.contains(elsewhere.path().join("data/node1").to_str().unwrap()), "{said}");
+    assert!(!dir.path().join("data").exists());
+
+    let mut check = command();
+    check.current_dir(elsewhere.path()).env("QUORATE_DATA_DIR", "data/node1");
+    assert!(check.args(["config", "check", &file]).output().unwrap().status.success());
 }
 
 #[test]

@@ -53,10 +53,7 @@ struct Machine {
 /// Removes the lost member, archives its data, adds a new member and promotes it once it has caught
 /// up. Contacts the members in the configuration file, unless the command line gives endpoints.
 pub(super) async fn run(context: &Context, args: Rejoin) -> Result<()> {
-    let mut server = load(&args.config)?;
-    if let Some(dir) = &args.data_dir {
-        server.set_data_dir(dir)?;
-    }
+    let server = load(&args.config, args.data_dir.as_deref())?;
     if server.seeds.is_some() {
         return super::rejoin_seeded::run(context, &args, server).await;
     }

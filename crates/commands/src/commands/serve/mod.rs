@@ -18,7 +18,7 @@ use tokio::{
     sync::{oneshot, watch},
 };
 
-use super::config::load;
+use super::config::{load, missing_certificate};
 use crate::{
     RUNTIME_SHUTDOWN_TIMEOUT,
     args::{LogFormat, Serve},
@@ -35,6 +35,9 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The command that brings back a member that may no longer participate, as errors spell it.
 const REJOIN: &str = "quorate member rejoin --config FILE";
+
+const NO_CERTIFICATES: &str = "`quorate certificate init --coordinators HOST,...` creates the files for TLS. If only \
+    trusted machines can reach this one, you can instead replace all security keys with security.mode = \"plain\"";
 
 /// Runs a coordinator until shutdown is requested or a fatal error occurs.
 ///
@@ -59,13 +62,10 @@ async fn start(config: Config, services: Handle) -> Result<Node, StartError> {
 async fn serve(args: Serve, services: Handle) -> Result<()> {
     // This comes first, so that `dev` does not remove a configuration that has been read.
     let dev_ended = if args.stop_with_stdin { None } else { lifeline::attach(&args.config)? };
-    let mut config = load(&args.config)?;
+    let config = load(&args.config, args.data_dir.as_deref())?;
     let reloader = reload::Reloader::install(&args)?;
     let options = options_of(&args.config, args.data_dir.as_deref());
     let rejoin = REJOIN.replace("--config FILE", &options);
-    if let Some(dir) = &args.data_dir {
-        config.set_data_dir(dir).map_err(|error| Failure::usage(error.to_string()))?;
-    }
     let format = args.logging.log_format.unwrap_or(match config.log.format {
         config::LogFormat::Text => LogFormat::Text,
         config::LogFormat::Json => LogFormat::Json,
@@ -86,11 +86,14 @@ async fn serve(args: Serve, services: Handle) -> Result<()> {
     }
     systemd::notify("STATUS=waiting for its cluster");
     let dir = config.node.data_dir.display().to_string();
+    let hint = match missing_certificate(&config) {
+        Some(_) => NO_CERTIFICATES.to_owned(),
+        None => format!("its data directory is {dir}"),
+    };
     let node = tokio::select! {
         started = start(config, services.clone()) => started.map_err(|error| {
             let error = error.to_string().replace(REJOIN, &rejoin);
-            Failure::rejected(format!("this coordinator cannot start: {error}"))
-                .hint(format!("its data directory is {dir}"))
+            Failure::rejected(format!("this coordinator cannot start: {error}")).hint(hint)
         })?,
         why = stop.requested() => {
             log::info!(why, "stopped before it joined a cluster");

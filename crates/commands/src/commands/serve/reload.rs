@@ -28,6 +28,8 @@ type Keys = BTreeMap<String, Value>;
 pub(super) struct Reloader {
     hangup: Signal,
     file: PathBuf,
+    /// The value of `--data-dir`.
+    data_dir: Option<PathBuf>,
     /// The filter of `--log`, which takes precedence.
     filter: Option<String>,
     in_effect: Keys,
@@ -39,7 +41,8 @@ impl Reloader {
         let (file, filter) = (args.config.clone(), args.logging.log.clone());
         // A pipe can be read only once.
         let in_effect = if file.is_file() { read_keys(&file)? } else { Keys::new() };
-        Ok(Self { hangup: signal(SignalKind::hangup())?, file, filter, in_effect })
+        let data_dir = args.data_dir.clone();
+        Ok(Self { hangup: signal(SignalKind::hangup())?, file, data_dir, filter, in_effect })
     }
 
     pub(super) async fn run(mut self, node: &Node) -> Infallible {
@@ -54,8 +57,9 @@ impl Reloader {
 
     async fn reload(&mut self, node: &Node) -> Result<()> {
         let file = self.file.clone();
-        let (server, keys) =
-            spawn_blocking(move || anyhow::Ok((load(&file)?, read_keys(&file)?))).await??;
+        let data_dir = self.data_dir.clone();
+        let read = move || anyhow::Ok((load(&file, data_dir.as_deref())?, read_keys(&file)?));
+        let (server, keys) = spawn_blocking(read).await??;
         let filter = logging::parse_filter(self.filter.as_ref().unwrap_or(&server.log.filter))?;
         internal::reload(node, &server).map_err(Error::msg)?;
         logging::set_filter(filter)?;

@@ -182,18 +182,8 @@ fn configs(args: &SnapshotRestore) -> Result<Vec<Config>> {
             .into());
     }
     let load_one = |(at, path): (usize, &PathBuf)| {
-        let mut server = load(path)?;
-        if let Some(dir) = args.data_dir.get(at) {
-            server.set_data_dir(dir)?;
-        }
+        let mut server = load(path, args.data_dir.get(at).map(PathBuf::as_path))?;
         let dir = &mut server.node.data_dir;
-        if dir.is_relative() && args.data_dir.is_empty() {
-            output::note(&format!(
-                "warning: node.data_dir in {} is relative, so the coordinator finds this data only if it starts in the \
-                 same working directory, and without another --data-dir",
-                path.display()
-            ));
-        }
         *dir = recover::absolute(dir);
         Ok(server)
     };

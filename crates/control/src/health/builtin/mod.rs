@@ -12,7 +12,7 @@
 //! | `disk_error` | a member [could not read its checkpoint or log](docs/internals/storage.md#repair) in the last day, since its start |
 //! | `history_short` | with etcd's API: the [history](docs/guides/etcd.md#the-history) covers less than five minutes |
 //! | `store_quota`, `prefix_quota` | a [quota](docs/operations/quotas.md#monitoring), or the limit of a disk, is nearly exhausted |
-//! | `security` | a certificate is invalid or [expires soon](docs/operations/certificates.md#expiry), or connections are unprotected without an explicit choice |
+//! | `security` | a certificate is invalid or [expires soon](docs/operations/certificates.md#expiry) |
 //! | `access_denied` | a client [keeps retrying a call](docs/operations/security.md#denied-calls) that its roles do not allow |
 //! | `token_expiring` | a [token](docs/operations/security.md#rotating-a-token) expires within 14 days, or has expired in the last day |
 //! | `worker_down` | a lost worker has not returned, and no new worker of its service has replaced it |

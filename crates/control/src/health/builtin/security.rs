@@ -1,4 +1,4 @@
-//! Alerts about this coordinator's connections: no TLS, invalid certificate files, an approaching expiry.
+//! Alerts about this coordinator's connections: invalid certificate files, and an approaching expiry.
 
 use std::time::{Duration, SystemTime};
 
@@ -32,11 +32,10 @@ impl HealthCheck for ConnectionSecurity {
 
     async fn check(&self, context: &HealthContext) -> Result<Findings, String> {
         let warning = |why: String| Finding::new(Severity::Warning, why);
-        let exposed = self.0.exposure().map(|why| warning(why.to_owned()));
         let ignored = |why| warning(format!("the changed certificate files are ignored: {why}"));
         let (expiries, now) = (self.0.expiries(), SystemTime::now());
         let expiring = expiries.iter().filter_map(|expiry| expiring(expiry, now));
-        let found = exposed.into_iter().chain(expiring).chain(self.0.refused().map(ignored));
+        let found = expiring.chain(self.0.refused().map(ignored));
         let found = found.max_by_key(|it| it.severity);
         Ok(found.map(|found| (context.member().to_string(), found)).into_iter().collect())
     }

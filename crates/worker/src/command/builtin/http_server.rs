@@ -49,6 +49,18 @@ enum TlsTable {
     Files { certificate: PathBuf, key: PathBuf, ca_file: Option<PathBuf> },
 }
 
+impl ServerTable {
+    /// Returns the paths of all files that the table names.
+    pub(in super::super) fn paths_mut(&mut self) -> Vec<&mut PathBuf> {
+        let mut paths = Vec::from_iter(self.bearer_token.as_mut().and_then(Secret::path_mut));
+        if let Some(TlsTable::Files { certificate, key, ca_file }) = &mut self.tls {
+            paths.extend([certificate, key]);
+            paths.extend(ca_file);
+        }
+        paths
+    }
+}
+
 /// A [`ServerTable`] whose files were checked.
 #[derive(Debug, Clone, Default)]
 pub(in super::super) struct ServerOptions {
