@@ -27,6 +27,7 @@ pub use crate::{
         endpoint_pool::delay,
         log_limit::LogLimit,
     },
+    cluster::level::any_status,
     cluster::{GetStall, fault_tolerance, replication_stall},
     connections::links::LinkKeeper,
     dataflow::{

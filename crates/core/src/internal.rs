@@ -130,10 +130,13 @@ pub mod restore {
         leases::{
             Lease, UNKNOWN_TTL_MS, Waits, has_bound_keys, holders_ttl_ms, restored_with_keys,
         },
+        numbers::{
+            BLIND_RAISE, RestoreNumbers, SwitchNumbers, unused_revision, wait_for_epoch,
+            with_raised_revision,
+        },
         switch::{LastSwitch, awaited_ttl_ms, founding_identity},
         writes::{LastWrite, last_write},
     };
-    pub use crate::keys::etcd::beyond_raised_revision;
 }
 
 /// Sessions that open together with their first write.
@@ -213,6 +216,6 @@ pub mod etcd {
     pub use crate::keys::etcd::{
         Compare, EtcdCommand, EtcdReply, Fault, KeyValue, Op, Operand, Relation, Selection,
         SortField, Txn, imported, is_compacted, key_value, lease_id, leases, oldest_start,
-        oldest_start_in, read, session_of_lease, with_raised_revision,
+        oldest_start_in, read, session_of_lease,
     };
 }

@@ -21,7 +21,7 @@ const BACKOFF: Duration = Duration::from_millis(100);
 /// Writes the settings if the cluster is new, then logs those that differ from the cluster's
 /// values.
 pub(crate) async fn run(store: Store, initial: InitialSettings, new: bool) {
-    // A cluster that was restored from a backup does not get the defaults of a new one.
+    // A restored cluster has the settings of its backup.
     let is_restored = store.view().state.identity().restore_epoch != RestoreEpoch(0);
     let begins_with = if is_restored { initial.clone() } else { initial.of_new_cluster() };
     if let Some(mut command) = begins_with.command().filter(|_| new) {

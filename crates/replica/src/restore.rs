@@ -1,19 +1,19 @@
 //! Makes a new cluster offline, from a backup or from the data of a surviving member.
 //!
 //! ```text
-//! configurations: of one cluster, ids and directories of their own, without a member's data
+//! configurations: of one cluster, with ids and directories of their own
 //!   -> backup: read whole and checked
 //!   -> running members: none has a quorum or newer data, unless the operator forces it
-//!   -> state: new cluster id, larger restore epoch, sessions ended or expiring; for etcd's API, a raised revision
-//!   -> staged in each directory -> committed in each
+//!   -> state: new cluster id, higher restore epoch and revision, sessions ended or expiring
+//!   -> staged in each directory -> committed in each, which sets its old data aside
 //! ```
 //!
-//! Invariants: nothing is written until everything has been checked. All members get the same state
-//! and the same, previously unused, cluster id. Members that are restored separately must be given
-//! the same backup, cluster id and restore epoch, and must all raise the revision or all keep it;
-//! the cluster id is checked against these. This module must not know about command lines.
+//! Invariants: nothing is written until everything has been checked, and nothing is deleted. All members get
+//! the same state and the same, previously unused, cluster id. Members that are restored separately must be
+//! given the same backup, cluster id and restore epoch. This module must not know about command lines.
 
 mod choose;
+mod identity;
 #[doc(hidden)]
 pub mod internal;
 mod source;
@@ -29,22 +29,21 @@ use std::{
 
 use futures::future::BoxFuture;
 use quorate_core::{
-    ClusterId, Command, Identity, Kind, MemberId, RestoreEpoch, Revision, Stamp, State,
+    Account, ClusterId, Command, Identity, MemberId, RestoreEpoch, Revision, Stamp, State,
     Transaction, apply,
-    internal::restore::RESTORE_EPOCH_MAX,
-    internal::{
-        etcd::with_raised_revision,
-        restore::{has_bound_keys, restored_with_keys},
-    },
+    internal::restore::{restored_with_keys, wait_for_epoch, with_raised_revision},
 };
 use quorate_proto::v1::Lineage;
 use quorate_storage::{
     Backup, BackupError, Disk, Executor, MemberAddress, NodeIdentity, RestoreError, SledDisk,
     SledOptions, backup,
-    internal::{DataDir, is_vacant},
+    internal::{DataDir, holds_member, is_vacant},
 };
 
-use self::internal::{Created, Numbering, Options, Prober, Source};
+use self::{
+    identity::Beginning,
+    internal::{Created, Options, Prober, Source},
+};
 use crate::{
     bootstrap::lineage,
     clock::{Clock as _, SystemClock},
@@ -59,8 +58,7 @@ pub struct Choice {
     /// The new cluster id. `None`: generated at random. Its upper bits are a fingerprint of the
     /// backup.
     pub cluster_id: Option<ClusterId>,
-    /// The new restore epoch. `None`: the larger of the backup's plus 1 and the current Unix time
-    /// in seconds.
+    /// The new restore epoch. `None`: the Unix time of the next second, and at least the backup's plus 1.
     pub restore_epoch: Option<RestoreEpoch>,
 }
 
@@ -96,9 +94,12 @@ pub enum RestoreFailure {
     /// The configurations or the `Choice` do not describe a valid cluster.
     #[error("{0}")]
     Configuration(String),
-    /// A data directory is not empty. Nothing was written.
-    #[error("{} is not empty: a backup can be restored only into an empty data directory", .0.display())]
+    /// A directory holds other files, but no coordinator's data, so it may be the wrong one. Nothing was written.
+    #[error("{} is not empty, and is no coordinator's data directory", .0.display())]
     NotEmpty(PathBuf),
+    /// A directory holds a member of the new cluster, which would forget its votes and writes. Nothing was written.
+    #[error("{} was already restored with this cluster id", .0.display())]
+    AlreadyRestored(PathBuf),
     /// Members of the former cluster run, with a quorum or with newer data. Nothing was written.
     #[error("{reason}")]
     #[non_exhaustive]
@@ -125,7 +126,7 @@ pub enum RestoreFailure {
         dir: PathBuf,
         /// The underlying error.
         source: RestoreError,
-        /// The directories that now hold data, and must be deleted before a retry.
+        /// The directories that may hold the new data already.
         written: Vec<PathBuf>,
     },
 }
@@ -151,30 +152,10 @@ pub async fn restore(
     configs: &[Config],
     choice: Choice,
 ) -> Result<Restored, RestoreFailure> {
-    restore_file(path, (configs, choice), Numbering::Kept).await
-}
-
-/// Like [`restore`], for a cluster that serves etcd's API: it continues a billion revisions after
-/// the backup, so that no client resumes in a diverged history. Keys keep their revisions.
-///
-/// # Errors
-/// [`RestoreFailure`].
-#[doc(hidden)]
-pub async fn restore_raised(
-    path: &Path,
-    configs: &[Config],
-    choice: Choice,
-) -> Result<Restored, RestoreFailure> {
-    restore_file(path, (configs, choice), Numbering::Raised).await
-}
-
-async fn restore_file(
-    path: &Path,
-    members: (&[Config], Choice),
-    numbering: Numbering,
-) -> Result<Restored, RestoreFailure> {
-    let (prober, options) = (Prober::default(), Options { numbering, ..Options::default() });
-    Ok(internal::restore_members(|| read_backup(path), members, &prober, options).await?.restored)
+    let prober = Prober::default();
+    let read = || read_backup(path);
+    let created = internal::restore_members(read, (configs, choice), &prober, Options::default());
+    Ok(created.await?.restored)
 }
 
 /// Moves the state's clock to the restore epoch, a Unix time that all members agree on. With the backup's time, the first write
@@ -193,64 +174,89 @@ struct NewCluster {
     voters: BTreeMap<MemberId, MemberAddress>,
     lineage: Lineage,
     state: State,
+    is_revision_raised: bool,
     warnings: Vec<String>,
 }
 
 impl NewCluster {
     /// A cluster without members that continues from `source`.
     fn of(source: Source, choice: Choice) -> Result<Self, RestoreFailure> {
-        let (identity, keeps_keys) = identity(&source, choice)?;
-        Ok(Self::named(source, identity, keeps_keys))
+        let beginning = Beginning::of(&source, choice, SystemClock.unix_ms())?;
+        Ok(Self::named(source, beginning))
     }
 
-    fn named(source: Source, identity: Identity, keeps_keys: bool) -> Self {
-        let Source { state, name, options, mut lineage, warnings } = source;
-        let state = if keeps_keys {
+    fn named(source: Source, beginning: Beginning) -> Self {
+        let Source { state, name, mut lineage, warnings, .. } = source;
+        let Beginning { identity, revision, keeps_keys } = beginning;
+        let mut state = if keeps_keys {
             restored_with_keys(&state, identity)
         } else {
             state.restored(identity)
         };
-        let state = match options.numbering {
-            Numbering::Kept => state,
-            Numbering::Raised => with_raised_revision(at_restore(state)),
-        };
-        (lineage.cluster_id, lineage.first_revision) =
-            (identity.cluster_id.get(), state.revision().get());
-        Self { name, members_hash: 0, voters: BTreeMap::new(), lineage, state, warnings }
+        let is_revision_raised = revision > state.revision();
+        if is_revision_raised {
+            state = with_raised_revision(at_restore(state), revision);
+        }
+
+        lineage.cluster_id = identity.cluster_id.get();
+        lineage.first_revision = state.revision().get();
+        let voters = BTreeMap::new();
+        Self { name, members_hash: 0, voters, lineage, state, is_revision_raised, warnings }
     }
 
-    /// Writes these members into vacant directories. None is committed before all are staged.
+    /// Writes these members, and sets the old data of their directories and of `joiners` aside. Nothing is moved before all
+    /// members are staged.
     fn restore<'a>(
         &'a self,
         members: &'a [(MemberId, &Path)],
+        joiners: &'a [(MemberId, &Path)],
     ) -> BoxFuture<'a, Result<Created, RestoreFailure>> {
-        Box::pin(self.write_directories(members))
+        Box::pin(self.write_directories(members, joiners))
     }
 
     async fn write_directories(
         &self,
         members: &[(MemberId, &Path)],
+        joiners: &[(MemberId, &Path)],
     ) -> Result<Created, RestoreFailure> {
         let failed = |&(member, dir): &(MemberId, &Path), source, written: &[PathBuf]| {
             RestoreFailure::Write { member, dir: dir.to_owned(), source, written: written.to_vec() }
         };
+        let cluster = self.state.identity().cluster_id;
         let mut locked = Vec::new();
-        for member in members {
-            locked.push(DataDir::lock(member.1).map_err(|it| failed(member, it.into(), &[]))?);
-            // Reading the backup takes time, in which a coordinator may have run.
-            check_empty(member.1)?;
+        for member in members.iter().chain(joiners) {
+            let dir = DataDir::lock(member.1).map_err(|it| failed(member, it.into(), &[]))?;
+            if dir.identity().is_some_and(|found| found.cluster_id == cluster) {
+                return Err(RestoreFailure::AlreadyRestored(member.1.to_owned()));
+            }
+            locked.push(dir);
         }
+        let locked_joiners = locked.split_off(members.len());
+
         for (member, dir) in members.iter().zip(&locked) {
             self.stage(member.0, dir).await.map_err(|error| failed(member, error, &[]))?;
         }
+        self.await_epoch().await;
+
         let mut written = Vec::new();
+        let mut set_aside = Vec::new();
         for (member, dir) in members.iter().zip(locked) {
             written.push(member.1.to_owned());
-            dir.commit().map_err(|error| failed(member, error.into(), &written))?;
-            let cluster = self.state.identity().cluster_id;
+            set_aside.extend(dir.commit().map_err(|error| failed(member, error.into(), &written))?);
             log::info!(member = %member.0, %cluster, "restored");
         }
-        Ok(self.summary(members.iter().map(|(id, _)| *id).collect()))
+        for (joiner, dir) in joiners.iter().zip(locked_joiners) {
+            // With its founding record, it could found the former cluster again.
+            let archive = dir.archive(&[FOUNDING_FILE]);
+            set_aside.extend(archive.map_err(|error| failed(joiner, error.into(), &written))?);
+        }
+        Ok(self.summary(members.iter().map(|(id, _)| *id).collect(), set_aside))
+    }
+
+    /// Waits until the clock has reached the new numbers, so that the next restore takes higher ones.
+    async fn await_epoch(&self) {
+        let restore_epoch = self.state.identity().restore_epoch;
+        tokio::time::sleep(wait_for_epoch(restore_epoch, SystemClock.unix_ms())).await;
     }
 
     async fn stage(&self, member_id: MemberId, dir: &DataDir) -> Result<(), RestoreError> {
@@ -278,18 +284,27 @@ impl NewCluster {
         quorate_storage::restore(disk, options, executor, &identity, &self.voters, state).await
     }
 
-    fn summary(&self, members: Vec<MemberId>) -> Created {
+    fn summary(&self, members: Vec<MemberId>, set_aside: Vec<PathBuf>) -> Created {
         let state = &self.state;
+        let accounts: Vec<_> =
+            state.all::<Account>().map(|(name, account)| (name, account.clone())).collect();
         let restored = Restored {
             identity: state.identity(),
             revision: state.revision(),
             records: state.len(),
-            accounts: state.records_of(Kind::Account).count(),
+            accounts: accounts.len(),
             missing: self.voters.keys().copied().filter(|id| !members.contains(id)).collect(),
             members,
         };
-        let Lineage { lock_wait_ms, partition_wait_ms, .. } = self.lineage;
-        Created { restored, lock_wait_ms, partition_wait_ms, warnings: self.warnings.clone() }
+        Created {
+            restored,
+            is_revision_raised: self.is_revision_raised,
+            accounts,
+            set_aside,
+            lock_wait_ms: self.lineage.lock_wait_ms,
+            partition_wait_ms: self.lineage.partition_wait_ms,
+            warnings: self.warnings.clone(),
+        }
     }
 }
 
@@ -325,98 +340,14 @@ fn check_configs(configs: &[Config]) -> Result<(), RestoreFailure> {
     Ok(())
 }
 
-fn check_empty(dir: &Path) -> Result<(), RestoreFailure> {
-    match is_vacant(dir, &[FOUNDING_FILE]) {
-        Ok(true) => Ok(()),
-        Ok(false) => Err(RestoreFailure::NotEmpty(dir.to_owned())),
-        Err(source) => Err(RestoreFailure::Unreadable { path: dir.to_owned(), source }),
+/// Checks that `dir` is a data directory, or can become one. Returns whether it holds a member's data.
+fn check_directory(dir: &Path) -> Result<bool, RestoreFailure> {
+    let unreadable = |source| RestoreFailure::Unreadable { path: dir.to_owned(), source };
+    let has_data = holds_member(dir).map_err(unreadable)?;
+    if !has_data && !is_vacant(dir, &[FOUNDING_FILE]).map_err(unreadable)? {
+        return Err(RestoreFailure::NotEmpty(dir.to_owned()));
     }
-}
-
-/// Returns the new cluster's identity, and whether it keeps the keys that are bound to sessions. A chosen id decides
-/// that, since its first member may have been restored with other options, or by a release before 0.4.0.
-fn identity(source: &Source, choice: Choice) -> Result<(Identity, bool), RestoreFailure> {
-    let (state, Options { numbering, lease_wait, .. }) = (&source.state, source.options);
-    let before = state.identity();
-    let smallest = RestoreEpoch(before.restore_epoch.get().saturating_add(1));
-    let seconds = RestoreEpoch(SystemClock.unix_ms() / 1_000);
-    let restore_epoch = choice.restore_epoch.unwrap_or(smallest.max(seconds));
-    if restore_epoch < smallest {
-        return Err(RestoreFailure::Configuration(format!(
-            "the restore epoch must be at least {smallest}: the backup's is {}",
-            before.restore_epoch
-        )));
-    }
-    if restore_epoch > RESTORE_EPOCH_MAX {
-        return Err(RestoreFailure::Configuration(format!(
-            "the restore epoch must be at most {RESTORE_EPOCH_MAX}, or fencing tokens would overflow"
-        )));
-    }
-    let fingerprint = |numbering, keeps| fingerprint(state, restore_epoch, numbering, keeps);
-    let keeps_keys = |id, numbering| {
-        [false, true].into_iter().find(|keeps| is_drawn_for(id, fingerprint(numbering, *keeps)))
-    };
-    let (other, first_restore) = match numbering {
-        Numbering::Kept => (Numbering::Raised, "raised the revision, but this one would not"),
-        Numbering::Raised => (Numbering::Kept, "kept the revision, but this one would raise it"),
-    };
-    let keeps = lease_wait.is_none() && has_bound_keys(state);
-    let cluster_id = match choice.cluster_id {
-        None => draw(fingerprint(numbering, keeps), before.cluster_id),
-        Some(id) if keeps_keys(id, numbering).is_some() && id != before.cluster_id => id,
-        Some(id) if keeps_keys(id, other).is_some() => {
-            return Err(RestoreFailure::Configuration(format!(
-                "the first restore of cluster {id} {first_restore}: listen.etcd and \
-                 --raise-revision must be the same for all members"
-            )));
-        }
-        Some(id) => {
-            return Err(RestoreFailure::Configuration(format!(
-                "cluster id {id} was not generated for this backup and restore epoch \
-                 {restore_epoch}: give both as the first restore of the same backup printed them"
-            )));
-        }
-    };
-    Ok((Identity { cluster_id, restore_epoch }, keeps_keys(cluster_id, numbering) == Some(true)))
-}
-
-/// Returns the upper bits of a new cluster id, which identify the restored state. Members that are
-/// restored separately must begin with the same state, or they would diverge permanently.
-fn fingerprint(
-    state: &State,
-    restore_epoch: RestoreEpoch,
-    numbering: Numbering,
-    keeps_keys: bool,
-) -> u64 {
-    // 2^64 / the golden ratio: every bit of both numbers reaches the upper half.
-    let mixed = state.hash().0 ^ restore_epoch.get().rotate_left(32);
-    fingerprint_of(ClusterId(mixed.wrapping_mul(0x9e37_79b9_7f4a_7c15)))
-        ^ u64::from(numbering == Numbering::Raised)
-        ^ (u64::from(keeps_keys) << 1)
-}
-
-/// The bits of a fingerprint that go into a newly generated id.
-const FINGERPRINT_BITS: u64 = (1 << 21) - 1;
-
-fn fingerprint_of(id: ClusterId) -> u64 {
-    id.get() >> 32
-}
-
-/// Whether `id` carries `fingerprint`. The first release generated 64-bit ids with the whole
-/// fingerprint.
-fn is_drawn_for(id: ClusterId, fingerprint: u64) -> bool {
-    [fingerprint, fingerprint & FINGERPRINT_BITS].contains(&fingerprint_of(id))
-}
-
-/// Generates an id of 53 bits, the limit of JavaScript's integers.
-fn draw(fingerprint: u64, other_than: ClusterId) -> ClusterId {
-    loop {
-        let random = u64::from(rand::random::<u32>());
-        let id = ClusterId((fingerprint & FINGERPRINT_BITS) << 32 | random);
-        if id.get() != 0 && id != other_than {
-            return id;
-        }
-    }
+    Ok(has_data)
 }
 
 fn voters(configs: &[Config]) -> BTreeMap<MemberId, MemberAddress> {

@@ -17,7 +17,7 @@ use quorate_platform::{log, task};
 use quorate_storage::Published;
 use quorate_tls::{
     Acceptor, Certificate, Connector, Mode, TlsError,
-    internal::{Holder, Members, Naming},
+    internal::{ClientCertificates, Holder, Members, Naming},
 };
 use tokio::time::sleep;
 
@@ -41,6 +41,7 @@ struct Secured {
     mode: Mode,
     members: Members,
     auth_policy: AuthPolicy,
+    clients: ClientCertificates,
 }
 
 /// The configured authentication policy for client connections.
@@ -124,7 +125,15 @@ impl Security {
             is_member_list_open: config.open_member_list,
             ..AuthPolicy::open()
         };
-        Ok(Self { secured: Some(Arc::new(Secured { mode, members, auth_policy })), section })
+        Ok(Self {
+            secured: Some(Arc::new(Secured {
+                mode,
+                members,
+                auth_policy,
+                clients: ClientCertificates::default(),
+            })),
+            section,
+        })
     }
 
     /// Returns whether this was opened from the `[security]` section of `server`.
@@ -143,6 +152,11 @@ impl Security {
     /// Returns when each token was last used. Tokens need TLS.
     pub fn token_uses(&self) -> Arc<TokenUses> {
         self.secured.as_ref().map(|it| it.auth_policy.token_uses.clone()).unwrap_or_default()
+    }
+
+    /// Returns the certificates with which clients and workers connect.
+    pub fn client_certificates(&self) -> ClientCertificates {
+        self.secured.as_ref().map(|it| it.clients.clone()).unwrap_or_default()
     }
 
     /// Returns the calls that keep being denied. Accounts need TLS.
@@ -165,7 +179,7 @@ impl Security {
     pub fn of_clients(&self) -> Result<(Acceptor, AuthPolicy), TlsError> {
         let Some(it) = &self.secured else { return Ok((Acceptor::plain(), AuthPolicy::open())) };
         let acceptor = Acceptor::of_anybody(it.mode, it.members.certificates().clone())?;
-        Ok((acceptor, it.auth_policy.clone()))
+        Ok((acceptor.recording(it.clients.clone()), it.auth_policy.clone()))
     }
 
     /// Returns the acceptor for other coordinators.

@@ -426,10 +426,11 @@ async fn a_restarted_follower_votes_without_waiting_for_its_former_leader() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lone_voter_is_not_ready_while_its_fsync_hangs() {
+async fn a_lone_voter_stays_ready_and_reports_the_stall_while_its_fsync_hangs() {
     let (cluster, only, _) = start(1, 5).await;
     cluster.slow_disk(only, 20 * SECOND).unwrap();
-    assert!(!write(&cluster, only, 1, 10 * SECOND).await && !is_ready(&cluster, only));
+    assert!(!write(&cluster, only, 1, 10 * SECOND).await && is_ready(&cluster, only));
+    assert!(cluster.coordinator(only).unwrap().store().is_stalled());
     cluster.mend_disks();
     serves_within(&cluster, &[only], 15 * SECOND).await;
     cluster.shutdown().await;

@@ -13,6 +13,7 @@ use tokio_rustls::{TlsAcceptor, server::TlsStream};
 use crate::{
     allowlist::Allowlist,
     certificate::Certificate,
+    clients::ClientCertificates,
     error::{TlsError, ended},
     handshake::{Handshake, Peer},
     monitored::Monitored,
@@ -128,6 +129,13 @@ impl Acceptor {
             allowlist,
             connections: Connections::default(),
         })
+    }
+
+    /// Records the certificates of this acceptor's clients in `clients`. Call it before the first connection.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn recording(self, clients: ClientCertificates) -> Self {
+        Self { connections: Connections::recording(clients), ..self }
     }
 
     /// Returns whether connections are accepted as plaintext, without waiting for their first byte.

@@ -24,6 +24,7 @@ mod allowlist;
 #[cfg(feature = "authority")]
 mod authority;
 mod certificate;
+mod clients;
 mod connect;
 mod credentials;
 mod error;
@@ -50,6 +51,7 @@ pub mod internal {
     pub use crate::authority::{is_ca, renew, verify};
     pub use crate::{
         accept::HANDSHAKE_MAX,
+        clients::ClientCertificates,
         connect::{Step, dial, rotating},
         members::Members,
         names::Name,

@@ -90,7 +90,7 @@ fn compare(
         return wrong(format!("it could not be restored: {why}"));
     };
     let Restoration { inspected, revision, epoch_before, restore_epoch, records } = found;
-    if *inspected != stamp.revision || *revision != stamp.revision {
+    if *inspected != stamp.revision || *revision <= stamp.revision {
         return wrong(format!("it is of revision {inspected}, restored as of {revision}"));
     }
     if restore_epoch <= epoch_before {
@@ -139,7 +139,7 @@ mod tests {
         });
         let found = Restoration {
             inspected: Revision(revision),
-            revision: Revision(revision),
+            revision: Revision(revision + 1_000_000),
             epoch_before: RestoreEpoch(1),
             restore_epoch: RestoreEpoch(2),
             records: records.collect(),

@@ -29,6 +29,11 @@ pub(crate) enum Support {
     Unknown,
 }
 
+/// Asks whichever coordinator responds for its status, which has the cluster's feature level.
+pub fn any_status(client: &crate::Client) -> Call<GetStatus> {
+    Call::new(client, GetStatus)
+}
+
 /// Makes the call `status`, unless an earlier one has confirmed the feature level. A cluster that was just founded or restored
 /// starts at a lower level, so this waits for the leader to raise it, as long as the call's timeout allows.
 ///

@@ -26,9 +26,6 @@ pub(crate) struct Recover {
     /// Do not ask for confirmation
     #[arg(long)]
     pub(crate) yes: bool,
-    /// Continue a billion revisions later, for etcd's clients; listen.etcd implies it
-    #[arg(long)]
-    pub(crate) raise_revision: bool,
     #[command(flatten)]
     pub(crate) overrides: Overrides,
 }
@@ -43,6 +40,9 @@ pub(crate) struct Overrides {
     /// that may still run, or 0 if none does [default: from the known sessions]
     #[arg(long, value_name = "DURATION", value_parser = values::wait)]
     pub(crate) lease_wait: Option<Duration>,
+    /// Has no effect: the revision is always raised
+    #[arg(long = "raise-revision", hide = true)]
+    _raise_revision: bool,
 }
 
 /// Chooses between rival clusters.
@@ -75,8 +75,8 @@ When a restored or recovered cluster meets the former one, one serves and the ot
 have data of their own, the new one serves. This command overrides that while the coordinators run.
 It needs a quorum of the chosen cluster. It deletes nothing, and you can choose again.
 
-The chosen cluster ends its sessions, takes a higher restore epoch, and grants no lock, partition
-or allocation until the other's sessions have expired. So fencing tokens keep increasing.
+The chosen cluster ends its sessions, and grants no lock, partition or allocation until the other's
+sessions have expired. Its revisions and fencing tokens continue above the other's.
 
 Examples:
   quorate choose 000d83d1a126edaa --config /etc/quorate/node.toml
@@ -89,7 +89,7 @@ coordinator only. Leave the other survivors running: it refuses if they have a q
 log. It becomes the only coordinator of a new cluster with all its data, including log entries that
 it did not know to be committed. Writes that only the lost coordinators had are lost.
 
-The new cluster has its own cluster id and a higher restore epoch. Sessions end, the history
+The new cluster has its own id, and higher revisions and fencing tokens. Sessions end, the history
 starts empty, and workers register again. Locks and partitions are granted once the former
 clients' sessions have expired. The old data moves to the subdirectory removed-N. After a crash,
 the data directory has either the old data or the new.

@@ -96,34 +96,31 @@ pub(crate) struct SnapshotRestore {
     /// Restore epoch that the first restore printed; only together with --cluster-id
     #[arg(long, value_name = "N", value_parser = values::restore_epoch, requires = "cluster_id")]
     pub(crate) restore_epoch: Option<RestoreEpoch>,
-    /// Continue a billion revisions after the backup, for etcd's clients; listen.etcd implies it
-    #[arg(long)]
-    pub(crate) raise_revision: bool,
     #[command(flatten)]
     pub(crate) overrides: Overrides,
 }
 
 const RESTORE_EXAMPLES: &str = "\
-Fills a data directory, which must be missing or empty except for lost+found. Run it as the
-coordinator's user, then start the coordinator as usual.
+Fills a data directory. If that holds a coordinator's data, the old data moves to the subdirectory
+removed-N, and other files stay. Run it as the coordinator's user, then start the coordinator as
+usual.
 
 Stop all coordinators of the former cluster first. The command refuses if they have a quorum or
 newer data, and a restored coordinator that finds such a quorum stops. A single coordinator that has
 lost its disk needs no backup: it rejoins.
 
-With seeds, restore one coordinator only: the others join it when they start with empty data
-directories. An embedded coordinator has no configuration file: give only --data-dir.
+With seeds, restore one coordinator only, and start it. For each of the others, run
+`quorate member rejoin --config FILE`, which sets its data aside, and then start it. An embedded
+coordinator has no configuration file: give only --data-dir.
 
 With cluster.initial_members, restore every coordinator. Or restore one with --alone, start it, and
 run `quorate member rejoin --config FILE` for each of the others.
 
-The new cluster has its own cluster id and a higher restore epoch. Sessions of the old cluster
-have ended, and clients cannot resume its watches. Locks and partitions are granted once the
-former clients' sessions have expired.
+The new cluster has its own id. Its revisions and fencing tokens are higher than all earlier ones,
+because they follow the clock. Sessions of the old cluster have ended, and clients cannot resume
+its watches. Locks and partitions are granted once the former clients' sessions have expired.
 
-etcd's clients know no restore epoch. So if the configurations have listen.etcd = true, the
-revision is raised: these clients find their old revision compacted, and read their keys again.
-Use --raise-revision if the API is turned on elsewhere, later, or on only some coordinators.
+Accounts and tokens are those of the backup, even if they were revoked later. The command lists them.
 
 To restore initial coordinators on other machines, run the command there with the same backup and
 with the --cluster-id and --restore-epoch that the first restore printed.

@@ -11,7 +11,7 @@ use anyhow::{Context as _, Result};
 use quorate_node::config::Config;
 use quorate_replica::{
     rejoin,
-    restore::internal::{Numbering, Options, Prober, Survivor, SurvivorError},
+    restore::internal::{Options, Prober, Survivor, SurvivorError},
 };
 use quorate_storage::{
     BackupPieces, OpenError,
@@ -46,8 +46,7 @@ pub(super) async fn run(context: &Context, args: Recover) -> Result<()> {
     if let Some(server) = &server {
         check_identity(&survivor, server)?;
     }
-    let raises = args.raise_revision || server.as_ref().is_some_and(|server| server.etcd);
-    let options = options(raises, args.overrides);
+    let options = options(args.overrides);
     let prober = Prober::of(server.as_slice());
     let prober = prober.map_err(|error| Failure::usage(format!("security: {error}")))?;
     let source = survivor.check(&prober, options).await.map_err(|error| explain(dir, &error))?;
@@ -63,11 +62,11 @@ pub(super) async fn run(context: &Context, args: Recover) -> Result<()> {
 
     let former_cluster_id = survivor.identity().cluster_id.to_string();
     let recovered = survivor.recover(source, config).await;
-    let (created, set_aside) = recovered.map_err(|error| explain(dir, &error))?;
-    let cluster = RestoredRow::new(&created, options, vec![dir.clone()]);
+    let created = recovered.map_err(|error| explain(dir, &error))?;
+    let cluster = RestoredRow::new(&created, vec![dir.clone()]);
     let mut lines = cluster.lines("recovered");
-    lines.extend(set_aside.iter().map(|it| format!("its old data is kept in {}", it.display())));
     lines.push(next_steps(server.as_ref()).to_owned());
+    let set_aside = created.set_aside.first().cloned();
     let row = RecoveredRow { cluster, former_cluster_id, set_aside };
     context.output.lines(&lines.join("\n"), &row)
 }
@@ -100,9 +99,8 @@ fn check_identity(survivor: &Survivor, server: &Config) -> Result<(), Failure> {
 }
 
 /// Converts the arguments that `recover` and `snapshot restore` share.
-pub(super) fn options(raises_revision: bool, overrides: Overrides) -> Options {
+pub(super) fn options(overrides: Overrides) -> Options {
     let mut options = Options::default();
-    options.numbering = if raises_revision { Numbering::Raised } else { Numbering::Kept };
     (options.is_forced, options.lease_wait) = (overrides.force, overrides.lease_wait);
     options
 }
@@ -147,7 +145,8 @@ fn confirm(survivor: &Survivor, dir: &Path) -> Result<()> {
 pub(super) fn next_steps(server: Option<&Config>) -> &'static str {
     match server.map(|server| server.seeds.is_some()) {
         Some(true) => {
-            "start this coordinator, then the others with empty data directories: they join it"
+            "start this coordinator, then the others with empty data directories: they join it\n\
+             to set the old data of another aside, run `quorate member rejoin --config FILE` there first"
         }
         Some(false) => {
             "start this coordinator, then run `quorate member rejoin --config FILE` for each of the others"

@@ -1,9 +1,9 @@
 //! `settings` and `maintenance`: read and change cluster-wide settings.
 
 use anyhow::Result;
-use quorate_client::Consistency;
+use quorate_client::{Consistency, Reason};
 use quorate_core::{
-    Key, KeyRange, Kind, Name, Record,
+    Key, KeyRange, Kind, Level, Name, Record,
     cluster::setting::{SETTINGS, SettingDefinition, definition},
     internal::parse_named,
 };
@@ -19,7 +19,7 @@ use crate::{
 pub(super) async fn run(context: &Context, command: SettingsCommand) -> Result<()> {
     match command {
         SettingsCommand::List(Follow { watch: true }) => {
-            follow::follow(context, follow::Settings).await
+            follow::follow(context, follow::Settings(level(context).await?)).await
         }
         SettingsCommand::List(_) => list(context).await,
         SettingsCommand::Get { name } => get(context, &name).await,
@@ -47,7 +47,8 @@ async fn list(context: &Context) -> Result<()> {
             _ => None,
         })
     };
-    let rows = SETTINGS.iter().map(|setting| SettingRow::new(setting, stored(setting)));
+    let level = level(context).await?;
+    let rows = SETTINGS.iter().map(|setting| SettingRow::new(setting, stored(setting), level));
     context.output.rows(&rows.collect::<Vec<_>>())
 }
 
@@ -64,7 +65,8 @@ async fn show(context: &Context, name: &Name, consistency: Consistency) -> Resul
         Record::Setting(text) => text.parse().ok(),
         _ => None,
     });
-    let row = SettingRow::new(setting, stored);
+    let level = if setting.has_former_default() { level(context).await? } else { Level::NEWEST };
+    let row = SettingRow::new(setting, stored, level);
     context.output.one(&format!("{} = {}", row.name, row.value), &row)
 }
 
@@ -84,6 +86,16 @@ async fn reset(context: &Context, name: &Name) -> Result<()> {
     let call = context.client()?.delete(Key::setting(name));
     let written = call.await.map_err(|error| context.explain(&error))?;
     show(context, name, Consistency::AtLeast(written.revision())).await
+}
+
+/// Returns the cluster's feature level, on which some defaults depend. An account that may not read the status is shown the
+/// newest defaults.
+async fn level(context: &Context) -> Result<Level> {
+    match quorate_client::internal::any_status(&context.client()?).await {
+        Ok(status) => Ok(status.value.level),
+        Err(error) if error.reason() == Some(Reason::PermissionDenied) => Ok(Level::NEWEST),
+        Err(error) => Err(context.explain(&error).into()),
+    }
 }
 
 fn known(name: &Name) -> Result<&'static SettingDefinition> {

@@ -2,7 +2,7 @@
 //!
 //! The names of the JSON fields are an interface: fields are added, never renamed.
 
-use quorate_core::cluster::setting::SettingDefinition;
+use quorate_core::{Level, cluster::setting::SettingDefinition};
 use serde::Serialize;
 
 use super::{
@@ -30,12 +30,13 @@ pub(crate) struct SettingRow {
 }
 
 impl SettingRow {
-    /// Builds the row of a setting. `stored` is `None` if it is not set.
-    pub(crate) fn new(setting: &SettingDefinition, stored: Option<u64>) -> Self {
+    /// Builds the row of a setting of a cluster at `level`. `stored` is `None` if it is not set.
+    pub(crate) fn new(setting: &SettingDefinition, stored: Option<u64>, level: Level) -> Self {
+        let default = setting.default_at(level);
         Self {
             name: setting.name,
-            value: stored.unwrap_or(setting.default),
-            default: setting.default,
+            value: stored.unwrap_or(default),
+            default,
             min: setting.min,
             max: setting.max,
             set: stored.is_some(),
@@ -71,13 +72,14 @@ mod tests {
     #[test]
     fn a_setting_has_exactly_the_fields_of_the_interface() {
         let maintenance = SETTINGS.iter().find(|setting| setting.name == "maintenance").unwrap();
-        let json = serde_json::to_string(&SettingRow::new(maintenance, Some(1))).unwrap();
+        let json =
+            serde_json::to_string(&SettingRow::new(maintenance, Some(1), Level::NEWEST)).unwrap();
         assert!(
             json.starts_with(
                 r#"{"name":"maintenance","value":1,"default":0,"min":0,"max":1,"set":true,"description":""#
             ),
             "{json}"
         );
-        assert_eq!(SettingRow::new(maintenance, None).cells()[1], "0");
+        assert_eq!(SettingRow::new(maintenance, None, Level::NEWEST).cells()[1], "0");
     }
 }

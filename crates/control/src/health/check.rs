@@ -207,6 +207,7 @@ impl Checks {
     #[doc(hidden)]
     pub fn with_server(self, security: &Security, serves_etcd: bool) -> Self {
         let checks = self.with(builtin::ConnectionSecurity(security.clone()));
+        let checks = checks.with(builtin::CertificateExpiring(security.client_certificates()));
         let checks = checks.with(builtin::AccessDenied(security.denials()));
         if serves_etcd { checks.with(builtin::HistoryShort::default()) } else { checks }
     }

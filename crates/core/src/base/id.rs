@@ -37,8 +37,8 @@ macro_rules! number {
 }
 
 number! {
-    /// A position in the total order of changes: the n-th command that changed a record. 0 means
-    /// that there is none yet.
+    /// A position in the total order of changes. It grows by 1 with each command that changes a record, and
+    /// skips ahead at a restore. 0 means that there is no change yet.
     Revision
 }
 number! {
@@ -160,13 +160,13 @@ impl fmt::Display for StateHash {
 
 /// How much a fencing token grows with each unit of the restore epoch, which is a Unix time in seconds.
 ///
-/// It is as large as it can be while tokens stay below 2^53, until the year 2255. JavaScript, Lua and `jq` round larger
-/// integers, so two owners would get equal tokens there.
+/// Released data has tokens, so it cannot change.
 const TOKENS_PER_RESTORE_EPOCH: u64 = 1_000_000;
 
-/// The highest restore epoch. It leaves half of the range of a token to revisions.
+/// The highest restore epoch, in the year 2128. With the revision that belongs to it, tokens stay below 2^53. JavaScript, Lua
+/// and `jq` round larger integers, so two owners would get equal tokens there.
 #[doc(hidden)]
-pub const RESTORE_EPOCH_MAX: RestoreEpoch = RestoreEpoch((1 << 62) / TOKENS_PER_RESTORE_EPOCH);
+pub const RESTORE_EPOCH_MAX: RestoreEpoch = RestoreEpoch(5_000_000_000);
 
 /// An ownership epoch. It increases with every grant and whenever an owned partition gains or loses
 /// processes, also across restores, and is never reused. [`Epoch::token`] is the same as one integer.
@@ -191,8 +191,8 @@ impl Epoch {
     /// Returns the fencing token: an integer that is higher for every later owner. Send it with each write to another
     /// system, and have that system refuse a token lower than one it has seen.
     ///
-    /// It is the revision, plus a million times the restore epoch. So it also grows across a restore, unless that goes back
-    /// by more than a million revisions for each second since the restore before it.
+    /// It is the revision, plus a million times the restore epoch. Every restore, recovery and switch raises both, so it also
+    /// grows across them, unless the clock went back. It stays below 2^53.
     ///
     /// ```
     /// use quorate_core::Epoch;

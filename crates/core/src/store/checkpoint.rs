@@ -79,6 +79,7 @@ impl Builder {
     #[must_use]
     pub fn at_level(mut self, level: Level) -> Self {
         self.state.level = level;
+        self.state.reload_settings();
         self
     }
 
@@ -113,7 +114,8 @@ impl Builder {
         self.state.sum = self.state.sum.wrapping_add(hash::record(&key, &record));
         self.state.index(&key, None, Some(&record.value));
         if key.kind == Kind::Setting {
-            Arc::make_mut(&mut self.state.settings).set(&key.bytes, Some(&record.value));
+            let level = self.state.level;
+            Arc::make_mut(&mut self.state.settings).set(level, &key.bytes, Some(&record.value));
         }
         self.state.records.insert(Cow::Owned(key), record);
         Ok(())

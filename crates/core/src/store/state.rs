@@ -113,7 +113,7 @@ impl State {
             revision: Revision(0),
             time_ms: 0,
             history: History::starting_at(Revision(1)),
-            settings: Arc::default(),
+            settings: Arc::new(Settings::defaults_at(Level::OLDEST)),
             sum: 0,
             sessions: imbl::OrdMap::new(),
             leases: imbl::OrdMap::new(),
@@ -459,7 +459,7 @@ impl State {
         }
         if change.key.kind == Kind::Setting {
             let record = change.current.as_deref().map(|versioned| &versioned.value);
-            Arc::make_mut(&mut self.settings).set(&change.key.bytes, record);
+            Arc::make_mut(&mut self.settings).set(self.level, &change.key.bytes, record);
         }
         match &change.current {
             Some(record) => self.records.insert(Cow::Borrowed(&change.key), Arc::clone(record)),

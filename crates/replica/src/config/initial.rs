@@ -9,8 +9,8 @@
 use std::collections::BTreeMap;
 
 use quorate_core::{
-    Command, Key, KeyRange, Name, Operation, Precondition, Record, SETTINGS, Settings, Test,
-    Transaction,
+    Command, Key, KeyRange, Level, Name, Operation, Precondition, Record, SETTINGS, Settings,
+    State, Test, Transaction,
     cluster::setting::{SettingDefinition, definition, section_of},
 };
 use serde::Deserialize;
@@ -34,9 +34,9 @@ pub struct InitialSettings {
     pub health: Values,
 }
 
-/// Values that a new cluster starts with unless its file sets them. The released defaults stay
-/// unchanged, so that existing clusters keep their behavior.
-const OF_NEW_CLUSTERS: [(&str, u64); 2] = [("balance_interval_ms", 1_000), ("split_enabled", 1)];
+/// Settings that a new cluster writes even if its file does not set them. It may begin at a feature level with other
+/// defaults, since a founder may be of the last release.
+const OF_NEW_CLUSTERS: [&str; 2] = ["balance_interval_ms", "split_enabled"];
 
 impl InitialSettings {
     /// The names of the sections.
@@ -52,11 +52,11 @@ impl InitialSettings {
         ]
     }
 
-    /// Returns a copy with the values of `OF_NEW_CLUSTERS` filled in where the file sets none.
+    /// Returns a copy with the defaults of `OF_NEW_CLUSTERS` filled in where the file sets none.
     pub(crate) fn of_new_cluster(&self) -> Self {
         let mut all = self.clone();
-        for (name, value) in OF_NEW_CLUSTERS {
-            all.partitions.entry(name.to_owned()).or_insert(value);
+        for setting in OF_NEW_CLUSTERS.into_iter().filter_map(known) {
+            all.partitions.entry(setting.name.to_owned()).or_insert(setting.default);
         }
         all
     }
@@ -86,11 +86,25 @@ impl InitialSettings {
         self.all().filter_map(problem).collect()
     }
 
-    /// Builds the transaction that writes the non-default values, or `None` if there are none. The
-    /// transaction changes nothing if any of these settings already exists.
+    /// Builds the transaction that writes the values which are not the default at every feature level, or `None` if there
+    /// are none. The transaction changes nothing if any of these settings already exists.
     pub(crate) fn command(&self) -> Option<Command> {
+        self.command_for(|setting, value| setting.default != value || setting.has_former_default())
+    }
+
+    /// Builds the transaction that keeps the file's values in effect when `state` is raised to the feature level `to`, or
+    /// `None` if that changes none. Earlier releases did not write a value that was their default.
+    pub(crate) fn command_before_raise(&self, state: &State, to: Level) -> Option<Command> {
+        self.command_for(|setting, value| {
+            let is_set =
+                Name::new(setting.name).is_ok_and(|name| state.get(&Key::setting(&name)).is_some());
+            !is_set && setting.default_at(state.level()) == value && setting.default_at(to) != value
+        })
+    }
+
+    fn command_for(&self, is_written: impl Fn(&SettingDefinition, u64) -> bool) -> Option<Command> {
         let given = self.all().filter_map(|(_, name, value)| {
-            let definition = known(name).filter(|definition| definition.default != value)?;
+            let definition = known(name).filter(|definition| is_written(definition, value))?;
             Some((Key::setting(&Name::new(definition.name).ok()?), value))
         });
         let given: Vec<_> = given.collect();
@@ -142,7 +156,7 @@ pub fn default_settings_command() -> Option<Command> {
 
 #[cfg(test)]
 mod tests {
-    use quorate_core::{ClusterId, Identity, RestoreEpoch, Revision, Stamp, State, apply};
+    use quorate_core::{ClusterId, Identity, RestoreEpoch, Revision, Stamp, apply};
 
     use super::*;
 
@@ -193,7 +207,21 @@ mod tests {
         };
         assert_eq!(begins_with(""), (1, 1_000, Revision(1)));
         let released = "[partitions]\nsplit_enabled = 0\nbalance_interval_ms = 10000";
-        assert_eq!(begins_with(released), (0, 10_000, Revision(0)));
+        assert_eq!(begins_with(released), (0, 10_000, Revision(1)));
+    }
+
+    #[test]
+    fn a_former_default_that_the_file_states_is_written_before_the_level_changes_it() {
+        let mut state =
+            State::new(Identity { cluster_id: ClusterId(1), restore_epoch: RestoreEpoch(0) });
+        let initial = given("[partitions]\nsplit_enabled = 0\nworkers_max = 7");
+        assert_eq!(initial.command_before_raise(&state, Level::new(12)), None);
+
+        let keep = initial.command_before_raise(&state, Level::NEWEST).unwrap();
+        for command in [keep, Command::RaiseLevel { to: Level::NEWEST }] {
+            apply(&mut state, Stamp::at(1), &command).outcome.result.unwrap();
+        }
+        assert_eq!(*state.settings(), Settings { split_enabled: 0, ..Settings::default() });
     }
 
     #[test]

@@ -1,8 +1,11 @@
 //! Makes a member fail its readiness probe while replication has stalled, although heartbeats pass.
 //!
-//! Such a leader commits nothing, so it cannot even raise an alert. Such a follower serves no linearizable read, and
-//! its subscribers get no changes, so its streams end and resume on another member. A member whose disk has stalled
-//! is not ready either, even if it stays in contact because the others are no faster.
+//! Such a follower serves no linearizable read, and its subscribers get no changes, so its streams end and resume on
+//! another member. A follower whose disk has stalled is not ready either.
+//!
+//! A leader stays ready while it can renew sessions, which needs no disk and no replication. If another member could do
+//! better, it steps down (`step_down`). Otherwise no member could, and a load balancer without a ready member would cost
+//! the clients their sessions.
 
 use std::{sync::Arc, time::Duration};
 
@@ -11,7 +14,8 @@ use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    confirmed::Confirmed, deliveries::Deliveries, membership::Members, stall::StallDetector,
+    confirmed::Confirmed, deliveries::Deliveries, leading_term, membership::Members,
+    stall::StallDetector,
 };
 use quorate_platform::log;
 
@@ -52,7 +56,7 @@ impl Readiness {
                 self.deliveries.set_starved(is_stuck);
                 let is_stalled =
                     is_stuck || self.deliveries.stall().is_some() || self.disk.stall().is_some();
-                self.report(is_stalled);
+                self.report(is_stalled && !self.renews_sessions());
 
                 let interval = self.stall_max / 2;
                 if is_stalled || behind.is_some() || self.disk.fsync_wait() >= interval {
@@ -63,6 +67,11 @@ impl Readiness {
             }
         };
         stop.run_until_cancelled(checking).await;
+    }
+
+    /// A leader does once it has applied the first entry of its term.
+    fn renews_sessions(&self) -> bool {
+        leading_term(&self.members.raft) == Some(self.members.published.load().term)
     }
 
     fn report(&self, is_stalled: bool) {
@@ -76,7 +85,7 @@ impl Readiness {
                 Some(cause) => log::warn!("not ready: {cause}"),
                 None => log::warn!("not ready; waiting for {STALLED}"),
             },
-            (true, false) => log::info!("replication is no longer stalled"),
+            (true, false) => log::info!("ready again after the stall"),
             (false, _) => {}
         }
     }

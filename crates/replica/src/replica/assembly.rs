@@ -77,7 +77,10 @@ impl Replica {
         ));
         self.bound_log(&members, checkpoints.clone());
         self.send_heartbeats(&members);
-        tasks.spawn(LevelKeeper::new(members.clone(), self.clock.clone()).run(stop.clone()));
+        let settings = self.config.settings.clone();
+        tasks.spawn(
+            LevelKeeper::new(members.clone(), self.clock.clone(), settings).run(stop.clone()),
+        );
         let keeper = ClockKeeper::new(members.clone(), self.clock.clone());
         tasks.spawn_critical("clock", keeper.run(stop.clone()));
         let (clock, writer) = (self.clock.clone(), proposer.clone());

@@ -6,7 +6,7 @@
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
-use quorate_core::{Level, MemberId, Revision, Settings};
+use quorate_core::{Kind, Level, MemberId, Revision};
 use quorate_storage::Storage;
 use tokio::{sync::watch, time::Instant};
 
@@ -170,7 +170,7 @@ pub(super) async fn needs_settings(store: &Store, is_founding: bool) -> bool {
     loop {
         match store.read(Freshness::Linearizable, Instant::now() + READ_TIMEOUT).await {
             Ok(view) => {
-                let has_defaults = *view.state.settings() == Settings::default();
+                let has_defaults = view.state.records_of(Kind::Setting).next().is_none();
                 return has_defaults && view.state.revision() == Revision(0);
             }
             Err(_) => tokio::time::sleep(RETRY_INTERVAL).await,

@@ -3,10 +3,7 @@
 //! Invariant: the directory stays locked from the moment it was read, so no coordinator can change
 //! it in the meantime.
 
-use std::{
-    io,
-    path::{Path, PathBuf},
-};
+use std::{io, path::Path};
 
 use futures::future::BoxFuture;
 use quorate_core::Revision;
@@ -17,7 +14,7 @@ use quorate_storage::{
 };
 
 use super::{
-    Choice, NewCluster,
+    Choice, NewCluster, RestoreFailure,
     internal::{Created, Options, Prober, Refusal, Source},
     stated_address,
 };
@@ -39,6 +36,9 @@ pub enum SurvivorError {
     /// Members that run make a recovery needless or harmful.
     #[error(transparent)]
     Refused(#[from] Refusal),
+    /// The clock is so far ahead that fencing tokens would overflow.
+    #[error(transparent)]
+    Clock(Box<RestoreFailure>),
     /// The new data cannot be written. The old data is unchanged.
     #[error("cannot write the new cluster: {0}")]
     Stage(RestoreError),
@@ -121,7 +121,7 @@ impl Survivor {
     }
 
     /// Makes this member the only one of a new cluster, under the same member id. `source` is the result of
-    /// [`Survivor::check`]. Also returns the archive of the old data.
+    /// [`Survivor::check`].
     ///
     /// # Errors
     /// [`SurvivorError`].
@@ -129,16 +129,17 @@ impl Survivor {
         self,
         source: Source,
         config: Option<&Config>,
-    ) -> Result<(Created, Option<PathBuf>), SurvivorError> {
+    ) -> Result<Created, SurvivorError> {
         let Self { dir, contents: Contents { identity, membership, .. } } = self;
         let id = identity.member_id;
         let recorded = membership.get_node(&id.get()).cloned();
         let address = recorded.or(config.map(stated_address)).unwrap_or_default();
         let mut cluster = NewCluster::of(source, Choice::default())
-            .expect("only a chosen cluster id or restore epoch is refused");
+            .map_err(|error| SurvivorError::Clock(Box::new(error)))?;
         cluster.voters.insert(id, address);
         cluster.stage(id, &dir).await.map_err(SurvivorError::Stage)?;
+        cluster.await_epoch().await;
         let archive = dir.commit().map_err(SurvivorError::Commit)?;
-        Ok((cluster.summary(vec![id]), archive))
+        Ok(cluster.summary(vec![id], archive.into_iter().collect()))
     }
 }

@@ -36,9 +36,10 @@ impl Store {
         self.parts.disk.stall().or_else(|| self.parts.deliveries.stall()).or(forwarding)
     }
 
-    /// Returns whether this member is not ready because replication from or to it has stalled.
+    /// Returns whether this member has a stalled disk, or replication from or to it has stalled. Only a leader is then ready.
     pub fn is_stalled(&self) -> bool {
-        *self.parts.pending.borrow() == Some(STALLED)
+        let is_unready = *self.parts.pending.borrow() == Some(STALLED);
+        is_unready || self.parts.disk.stall().is_some() || self.parts.deliveries.stall().is_some()
     }
 
     /// Tracks whether this follower hears its leader, but does not get the entries that the others have committed.

@@ -91,6 +91,13 @@ impl DataDir {
         &self.dir
     }
 
+    /// Returns the identity of the member whose data this is. `None`: there is none, or it cannot be read.
+    #[must_use]
+    pub fn identity(&self) -> Option<crate::NodeIdentity> {
+        let disk = super::SledDisk::new(&self.dir, super::SledOptions::default()).ok()?;
+        crate::identity::read(&disk).ok().flatten()
+    }
+
     /// Returns whether opening the directory would convert it, after which its release may no longer read it.
     #[must_use]
     pub fn needs_conversion(&self) -> bool {

@@ -23,7 +23,7 @@ async fn keep_writing(cluster: &SimCluster, end: Instant) {
     join_all(writers).await;
 }
 
-/// Slows the disks, the leader's first, and checks that the leader stays and a lock is kept.
+/// Slows the disks, the leader's first, and checks that the leader stays, is always ready, and keeps a lock.
 async fn assert_lock_survives(fsyncs_ms: &[u32]) {
     let (cluster, leader, others) = start(fsyncs_ms.len() as u64, 6).await;
     let before = term(&cluster, leader);
@@ -36,7 +36,14 @@ async fn assert_lock_survives(fsyncs_ms: &[u32]) {
     for (id, fsync_ms) in members.iter().zip(fsyncs_ms) {
         cluster.slow_disk(*id, *fsync_ms * MS).unwrap();
     }
-    keep_writing(&cluster, Instant::now() + BROWNOUT).await;
+    let end = Instant::now() + BROWNOUT;
+    let probing = async {
+        while Instant::now() < end {
+            assert!(is_ready(&cluster, leader), "{fsyncs_ms:?}");
+            sleep(100 * MS).await;
+        }
+    };
+    tokio::join!(keep_writing(&cluster, end), probing);
     assert!(lock.is_held(), "{fsyncs_ms:?}");
     assert!(members.iter().all(|id| term(&cluster, *id) == before), "{fsyncs_ms:?}");
 
@@ -81,7 +88,7 @@ async fn a_leader_whose_disk_still_hangs_is_replaced_when_the_others_recover() {
             cluster.slow_disk(*id, 20 * SECOND).unwrap();
         }
         assert!(!write(&cluster, leader, 1, 10 * SECOND).await);
-        assert!(cluster.members().all(|id| !is_ready(&cluster, id)));
+        assert!(cluster.members().all(|id| is_ready(&cluster, id) == (id == leader)));
 
         cluster.mend_disks();
         sleep(13 * SECOND).await;

@@ -121,14 +121,15 @@ async fn leadership_leaves_a_site_that_loses_large_packets() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stalled_leader_without_a_successor_stays_and_is_not_ready() {
+async fn a_stalled_leader_without_a_successor_stays_and_reports_the_stall() {
     let (mut cluster, leader, others) = start(3, 2).await;
     let before = term(&cluster, leader);
     cluster.crash(others[1]);
     limit_mtu(&cluster, &[leader], &others);
     assert!(!write(&cluster, leader, 4_096, 10 * SECOND).await);
     for _ in 0..30 {
-        assert!(!is_ready(&cluster, leader));
+        assert!(is_ready(&cluster, leader));
+        assert!(cluster.coordinator(leader).unwrap().store().is_stalled());
         assert!(read(&cluster, others[0], SECOND).await);
         sleep(SECOND).await;
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_core::{MemberId, Name, Settings};
+use quorate_core::{MemberId, Name};
 
 use super::{
     transport::address,
@@ -84,7 +84,8 @@ fn founding_survives_one_wipe_at_every_step() {
             world.settle(&SEEDS, &[]).await;
             assert_eq!(world.clusters.len(), 1);
             let view = world.coordinator(1).unwrap().view();
-            assert_ne!(*view.state.settings(), Settings::default(), "initial settings are missing");
+            let mut written = view.state.records_of(quorate_core::Kind::Setting);
+            assert!(written.next().is_some(), "initial settings are missing");
         });
     }
 }

@@ -27,7 +27,7 @@ use quorate_control::coordinator::Coordinator;
 use quorate_core::{ClusterId, Kind, State};
 use quorate_grpc::service::is_serving;
 use quorate_replica::outcome::{Freshness, Role};
-use quorate_replica::restore::internal::{Numbering, SilentRival};
+use quorate_replica::restore::internal::SilentRival;
 use quorate_storage::MemoryDisk;
 use tokio::time::Instant;
 
@@ -462,9 +462,6 @@ fn run(seed: u64) {
     scenario(seed, seeds, async |world| {
         let (fleet, seeds) = deployed(world, seeds).await;
         world.has_replaced = true;
-        if seed % 5 == 2 {
-            world.numbering = Numbering::Raised;
-        }
         let mut operator = Operator {
             original: world.coordinator(fleet[0]).unwrap().cluster_id(),
             world,

@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
-use quorate_core::{ClusterId, Identity, MemberId, RestoreEpoch, State};
+use quorate_core::{
+    ClusterId, Identity, MemberId, State,
+    internal::restore::{RestoreNumbers, wait_for_epoch},
+};
 use quorate_replica::{
     clock::Clock as _,
     restore::internal::{self as restore, Options, Prober, read_disk, write_simulated},
@@ -32,24 +35,24 @@ pub(super) async fn replace(
     let seeds = world.config(machine).seeds.clone().unwrap().addresses;
     let (prober, mut options) = (Prober::new(Arc::new(transport), seeds), Options::default());
     options.is_forced = is_forced;
-    options.numbering = world.numbering;
-    let former_epoch;
+    let former;
     let (id, checked) = match source {
         Source::Backup(state) => {
-            former_epoch = state.identity().restore_epoch;
+            former = State::clone(&state);
             let backup = (*state, "shop".to_owned());
             (MemberId(1), restore::Source::of_backup(backup, None, &prober, options).await)
         }
         Source::Survivor => {
             let contents =
                 read_disk(Arc::new(old.clone()), Executor::Tasks).await.unwrap().unwrap();
-            former_epoch = contents.state.identity().restore_epoch;
+            former = contents.state.clone();
             let checked = restore::Source::of_survivor((&contents, &old), &prober, options).await;
             (contents.identity.member_id, checked)
         }
     };
     let source = checked.map_err(|refusal| refusal.reason)?;
-    let restore_epoch = RestoreEpoch((world.clock.unix_ms() / 1_000).max(former_epoch.get() + 1));
+    let restore_epoch = RestoreNumbers::after(&former, world.clock.unix_ms()).restore_epoch;
+    tokio::time::sleep(wait_for_epoch(restore_epoch, world.clock.unix_ms())).await;
     let identity = Identity { cluster_id: ClusterId(draw() >> 11), restore_epoch };
     let address = MemberAddress { peer: address(machine), client: String::new() };
     let disk = MemoryDisk::new();

@@ -6,10 +6,7 @@ use quorate_core::{ClusterId, Epoch};
 use quorate_grpc::service::is_serving;
 use tokio::time::Instant;
 
-use quorate_replica::restore::internal::{
-    Numbering,
-    SilentRival::{IsStopped, MayServe},
-};
+use quorate_replica::restore::internal::SilentRival::{IsStopped, MayServe};
 
 use super::{
     holders::{self, Holders, Thing},
@@ -144,6 +141,34 @@ fn a_choice_reaches_a_cluster_that_was_down_and_can_be_undone() {
     });
 }
 
+#[test]
+fn the_first_write_after_each_choice_has_a_higher_revision_although_nobody_held_anything() {
+    scenario(7, 3, async |world| {
+        restore_third(world).await;
+        world.acknowledged.clear();
+        world.check_data(&[3]).await;
+        world.start(&[1, 2]);
+        world.pass(3 * SECOND).await;
+
+        let revision =
+            |world: &World, machine| world.coordinator(machine).unwrap().view().state.revision();
+        for (chosen, other) in [(1, 3), (3, 1), (1, 3)] {
+            let before = revision(world, other);
+            offline::choose(world, chosen, MayServe).await.unwrap();
+            let deadline = Instant::now() + 30 * SECOND;
+            while !world.write(chosen).await {
+                assert!(Instant::now() < deadline, "{}", world.describe());
+                world.pass(SECOND / 100).await;
+            }
+            // The member that forwarded the write may apply it later.
+            world.pass(SECOND / 4).await;
+            let state = &world.coordinator(chosen).unwrap().view().state.clone();
+            let written = quorate_core::internal::restore::last_write(state).revision;
+            assert!(written > before.get(), "revision {written} follows {before}");
+        }
+    });
+}
+
 /// Lets the holders of a machine's cluster run until they have all three things. Returns their tokens.
 async fn hold_all(
     world: &mut World,
@@ -180,9 +205,8 @@ async fn start_with_holders(world: &mut World, holders: &mut Holders) -> Source 
 }
 
 #[test]
-fn epochs_and_raised_revisions_rise_and_holders_take_turns_through_every_switch() {
+fn tokens_and_revisions_rise_and_holders_take_turns_through_every_switch() {
     scenario(5, 3, async |world| {
-        world.numbering = Numbering::Raised;
         let mut holders = Holders::default();
         let backup = start_with_holders(world, &mut holders).await;
         let original = cluster_of(world, 1);
@@ -209,6 +233,7 @@ fn epochs_and_raised_revisions_rise_and_holders_take_turns_through_every_switch(
         }
         // A client of etcd's API sees only the revision.
         assert!(tokens.is_sorted_by_key(|token| token.revision), "{tokens:?}");
+        assert!(tokens.is_sorted_by(|one, next| one.token() < next.token()), "{tokens:?}");
         world.check_data(&[1, 2]).await;
     });
 }

@@ -26,7 +26,6 @@ use quorate_replica::{
     bootstrap::BootstrapError,
     members::{self, Standing},
     outcome::Freshness,
-    restore::internal::Numbering,
 };
 use quorate_storage::{Disk as _, Executor, MemoryDisk, SimulatedBarrier};
 use rand::{RngExt, SeedableRng, rngs::StdRng};
@@ -75,8 +74,6 @@ pub(super) struct World {
     pub(super) has_shrunk: bool,
     /// An operator has restored, recovered or founded another cluster.
     pub(super) has_replaced: bool,
-    /// Whether restores and recoveries raise the revision.
-    pub(super) numbering: Numbering,
     /// Machines whose coordinator has given way to another cluster. A restart would fail again.
     pub(super) halted: BTreeSet<u64>,
     pub(super) clock: SimClock,
@@ -143,7 +140,6 @@ impl World {
             acknowledged: Vec::new(),
             has_shrunk: false,
             has_replaced: false,
-            numbering: Numbering::Kept,
             halted: BTreeSet::new(),
             clock: SimClock::new(),
             agenda: Vec::new(),

@@ -344,9 +344,6 @@ impl TestCluster {
     fn config_at(&self, place: &Place) -> Config {
         let own = place.member();
         let mut config = Config::local(own.id, &self.initial_members, &place.data_dir);
-        // So that the first revision is that of the first write of a test.
-        config.settings.partitions.insert("split_enabled".to_owned(), 0);
-        config.settings.partitions.insert("balance_interval_ms".to_owned(), 10_000);
         (self.change)(&mut config);
         place.settle(&mut config);
         config.cluster.initial_members.clone_from(&self.initial_members);

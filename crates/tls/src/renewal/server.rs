@@ -16,6 +16,8 @@ use tokio_rustls::server::TlsStream;
 
 use super::{Binding, OTHER_HOLDER, RENEWED, SLEEP_MAX, UNKNOWN_CONNECTION};
 use crate::{
+    certificate::Certificate,
+    clients::{ClientCertificates, InUse},
     handshake::Peer,
     naming::is_same_holder,
     refusal::Refusal,
@@ -24,11 +26,16 @@ use crate::{
 
 /// The open connections of an acceptor, by binding. Clones share state.
 #[derive(Clone, Default)]
-pub(crate) struct Connections(Arc<Mutex<HashMap<Binding, Option<Arc<Client>>>>>);
+pub(crate) struct Connections {
+    open: Arc<Mutex<HashMap<Binding, Option<Arc<Client>>>>>,
+    /// Where the clients' certificates are recorded, if they are.
+    clients: Option<ClientCertificates>,
+}
 
 /// The client of a connection, if it presented a certificate.
 struct Client {
     peer: Mutex<Peer>,
+    in_use: Mutex<Option<InUse>>,
     renewed: Notify,
 }
 
@@ -37,18 +44,26 @@ struct Registration(Connections, Binding);
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        lock(&self.0.0).remove(&self.1);
+        lock(&self.0.open).remove(&self.1);
     }
 }
 
 /// Omits the bindings, which are secret.
 impl std::fmt::Debug for Connections {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_tuple("Connections").field(&lock(&self.0).len()).finish()
+        f.debug_tuple("Connections").field(&lock(&self.open).len()).finish()
     }
 }
 
 impl Connections {
+    pub(crate) fn recording(clients: ClientCertificates) -> Self {
+        Self { open: Arc::default(), clients: Some(clients) }
+    }
+
+    fn record(&self, peer: &Peer) -> Option<InUse> {
+        Some(self.clients.as_ref()?.connect(Certificate::read(peer.leaf())?))
+    }
+
     /// Registers a connection. The future completes when the client's certificate is no longer
     /// valid.
     pub(crate) fn monitor(
@@ -57,9 +72,11 @@ impl Connections {
         peer: Option<Peer>,
         certificates: Certificates,
     ) -> impl Future<Output = Refusal> + Send + use<> {
-        let client =
-            peer.map(|it| Arc::new(Client { peer: Mutex::new(it), renewed: Notify::new() }));
-        lock(&self.0).insert(binding, client.clone());
+        let client = peer.map(|peer| {
+            let in_use = Mutex::new(self.record(&peer));
+            Arc::new(Client { peer: Mutex::new(peer), in_use, renewed: Notify::new() })
+        });
+        lock(&self.open).insert(binding, client.clone());
         let registration = Registration(self.clone(), binding);
         async move {
             let _registration = registration;
@@ -87,11 +104,11 @@ impl Connections {
     ) -> io::Result<()> {
         let mut binding = Binding::default();
         stream.read_exact(&mut binding).await?;
-        let known = lock(&self.0).get(&binding).cloned();
+        let known = lock(&self.open).get(&binding).cloned();
         let reply = match (known, peer) {
             (None, _) => UNKNOWN_CONNECTION,
             (Some(None), None) => RENEWED,
-            (Some(Some(client)), Some(peer)) => client.renew(peer),
+            (Some(Some(client)), Some(peer)) => client.renew(peer, self),
             _ => OTHER_HOLDER,
         };
         stream.write_u8(reply).await?;
@@ -100,11 +117,12 @@ impl Connections {
 }
 
 impl Client {
-    fn renew(&self, renewed: Peer) -> u8 {
+    fn renew(&self, renewed: Peer, connections: &Connections) -> u8 {
         let mut peer = lock(&self.peer);
         if !is_same_holder(peer.leaf(), renewed.leaf()) {
             return OTHER_HOLDER;
         }
+        *lock(&self.in_use) = connections.record(&renewed);
         *peer = renewed;
         self.renewed.notify_one();
         RENEWED

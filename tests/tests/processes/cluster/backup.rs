@@ -88,13 +88,14 @@ async fn a_backup_under_load_is_the_state_at_its_revision_and_is_restored() -> R
     }
     let (file, revision) = saved.pop().context("three were saved")?;
     let restored = restore(&mut cluster, &file).await?;
-    ensure!(restored["revision"] == revision && restored["members"].as_array().unwrap().len() == 3);
+    let raised = restored["revision"].as_u64().context("a revision")?;
+    ensure!(raised > last.get() && restored["members"].as_array().unwrap().len() == 3);
     for coordinator in cluster.coordinators() {
         let (at, found) = snapshot(&coordinator).await?;
-        ensure!(at == revision, "member {} begins at {at}, not {revision}", coordinator.id);
+        ensure!(at == raised, "member {} begins at {at}, not {raised}", coordinator.id);
         compare(&story.at(revision), &found, &format!("member {}", coordinator.id))?;
     }
-    goes_on(&cluster, &story, revision).await
+    goes_on(&cluster, &story, raised).await
 }
 
 #[tokio::test]
@@ -112,8 +113,6 @@ async fn an_invalid_restore_is_refused_and_writes_nothing() -> Result<()> {
     ensure!(forced.code == 0 && !folder.join("backup.part").exists(), "{forced:?}");
 
     cluster.kill(id)?;
-    let taken = run_restore(&cluster, &file, &[])?;
-    ensure!(taken.code == 1 && taken.stderr.contains("not empty"), "{taken:?}");
     cluster.wipe(id)?;
     let good = fs::read(&file)?;
     let mut damaged = good.clone();
@@ -147,6 +146,8 @@ async fn an_invalid_restore_is_refused_and_writes_nothing() -> Result<()> {
     let chosen = ["--cluster-id", drawn, "--restore-epoch", &epoch];
     let second = run_restore(&cluster, &file, &chosen)?.json()?.remove(0);
     ensure!(first == second, "{first} and {second} differ");
+    let third = run_restore(&cluster, &file, &chosen)?;
+    ensure!(third.code == 1 && third.stderr.contains("already restored"), "{third:?}");
     cluster.spawn(id)?;
     cluster.wait_healthy().await?;
     let (_, entries) = cluster.coordinator(id).entries("").await?;
@@ -161,7 +162,7 @@ async fn after_a_restore_a_worker_starts_again_with_a_higher_token() -> Result<(
     let (coordinator, file) = (cluster.coordinator(MemberId(1)), cluster.folder().join("backup"));
     quorate(&cluster, &["shards", "create", "carts", "1"])?.json()?;
     save(&cluster, coordinator.id, &file).await?;
-    // The restore loses these revisions, so the second grant has a lower revision than the first.
+    // The restore loses these revisions.
     for _ in 0..20 {
         coordinator.put("key", b"lost").await?;
     }
@@ -435,9 +436,9 @@ async fn goes_on(cluster: &Cluster, story: &Story, revision: u64) -> Result<()> 
     let resumed = coordinator.watch(watch(Start::Resume(story.token.context("a token")?))).await;
     let refused = resumed.err().context("an old token was taken")?;
     ensure!(refused.reason == "WRONG_CLUSTER", "{refused}");
-    let early = coordinator.watch(watch(Start::FromRevision(revision))).await;
+    let early = coordinator.watch(watch(Start::FromRevision(story.from + 1))).await;
     let refused = early.err().context("there is no history from before")?;
-    ensure!(refused.reason == "COMPACTED" && refused.oldest == next.to_string(), "{refused}");
+    ensure!(refused.reason == "COMPACTED", "{refused}");
     let mut stream = coordinator.watch(watch(Start::FromRevision(next.get()))).await?;
     let first = timeout(DEADLINE, stream.message()).await??.context("a message")?;
     ensure!(first.events.iter().any(|event| event.revision == next.get()), "{first:?}");

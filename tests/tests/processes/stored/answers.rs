@@ -12,6 +12,7 @@
 use std::fmt::Write as _;
 
 use anyhow::{Context as _, Result, ensure};
+use quorate_core::{Level, SETTINGS};
 use serde_json::Value;
 
 use crate::stored::{member::Member, migration::Migration};
@@ -83,6 +84,7 @@ pub(crate) fn compare_except(
         if line == "settings list" {
             // Later releases add settings.
             today.retain(|now| shown.iter().any(|was| was["name"] == now["name"]));
+            today.iter_mut().for_each(undo_new_default);
         } else if line == "status" {
             // These change when the feature level is raised. `store::compare_state` checks them.
             for (status, was) in today.iter_mut().zip(&shown) {
@@ -99,6 +101,18 @@ pub(crate) fn compare_except(
     }
     ensure!(differences.is_empty(), "the stored data differs:\n  {}", differences.join("\n  "));
     Ok(())
+}
+
+/// Shows a setting as it was before its default changed with the feature level. A value that was set is still compared.
+fn undo_new_default(row: &mut Value) {
+    let Some(setting) = SETTINGS.iter().find(|setting| row["name"] == setting.name) else { return };
+    let former = setting.default_at(Level::SERVED_MIN);
+    if row["default"] == setting.default {
+        row["default"] = former.into();
+    }
+    if row["set"] == false && row["value"] == setting.default {
+        row["value"] = former.into();
+    }
 }
 
 /// Types the commands of a list and writes the list with the answers of now.

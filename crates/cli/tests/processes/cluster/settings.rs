@@ -15,10 +15,10 @@ fn settings_are_listed_changed_and_reset() {
     let names: Vec<&str> = rows.iter().map(|row| row["name"].as_str().unwrap()).collect();
     assert!(names.is_sorted() && names.contains(&"balance_cooldown_ms"), "{names:?}");
     for row in &rows {
-        // New clusters begin with their own values of these two.
-        let is_default = row["name"] != "split_enabled" && row["name"] != "balance_interval_ms";
-        assert_eq!((row["value"] == row["default"], row["set"] == false), (is_default, is_default));
+        assert_eq!(row["value"], row["default"], "a reset would change {row}");
     }
+    let reset = cluster.run(&["settings", "reset", "balance_interval_ms"]);
+    assert_eq!(reset.text(0), "balance_interval_ms = 1000\n");
 
     let text = cluster.run(&["settings", "set", "balance_cooldown_ms", "60s"]);
     assert_eq!(text.text(0), "balance_cooldown_ms = 60000\n");

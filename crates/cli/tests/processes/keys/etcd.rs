@@ -108,13 +108,12 @@ fn an_imported_etcd_is_restored_with_its_revisions() {
     let _ports = Cluster::lay_out(temporary.path(), &["--etcd"]);
     let restore = format!("snapshot restore {dir}/backup --config {dir}/node");
     let first = offline(&format!("{restore}1.toml --output json"));
-    assert!(first.stderr.trim_end().ends_with("--raise-revision"), "{first:?}");
     let first = first.json().remove(0);
     let raised = first["revision"].as_i64().unwrap();
     assert!(first["revision_raised"] == true && raised > revision + RAISE, "{first}");
     let rest =
         offline(&format!("{restore}2.toml --config {dir}/node3.toml {}", same_restore(&first)));
-    assert!(rest.text(0).contains("raised the revision"), "{rest:?}");
+    assert!(rest.text(0).contains(&format!("at revision {raised} ")), "{rest:?}");
 
     let restored = Cluster::start_with(&["--dir", &dir.to_string()]);
     let etcd = Etcd::of(&restored);
@@ -128,32 +127,6 @@ fn an_imported_etcd_is_restored_with_its_revisions() {
         rows.iter()
             .all(|row| row["state_hash"].is_string() && row["state_hash"] == rows[0]["state_hash"])
     });
-}
-
-#[test]
-#[ignore = "slow"]
-fn all_members_raise_the_revision_or_none() {
-    let cluster = Cluster::start_with(&["--etcd", "--base-port", "0"]);
-    let dir = cluster.dir().display();
-    cluster.run(&["snapshot", "save", &format!("{dir}/backup")]).text(0);
-    let text = fs::read_to_string(format!("{dir}/node2.toml")).unwrap();
-    fs::write(format!("{dir}/plain.toml"), text.replace("etcd = true", "")).unwrap();
-    let restore =
-        |rest: &str| offline(&format!("--output json snapshot restore {dir}/backup {rest}"));
-    let with = |to: &str| format!("--config {dir}/node1.toml --data-dir {dir}/{to}");
-    let without = |to: &str| format!("--config {dir}/plain.toml --data-dir {dir}/{to}");
-
-    let mixed = format!("{} {}", with("a"), without("b"));
-    restore(&mixed).fails(2, &["coordinator 1 has listen.etcd = true, but coordinator 2 does not"]);
-    let raised = restore(&format!("{mixed} --raise-revision")).json().remove(0);
-    let later = format!("{} {}", without("c"), same_restore(&raised));
-    restore(&later).fails(2, &["raised the revision, but this one would not"]);
-    let later = restore(&format!("{later} --raise-revision")).json().remove(0);
-    assert_eq!(later["revision"], raised["revision"]);
-
-    let kept = restore(&without("d")).json().remove(0);
-    assert!(kept["revision"].as_i64().unwrap() < RAISE && kept["revision_raised"].is_null());
-    restore(&format!("{} {}", with("e"), same_restore(&kept))).fails(2, &["kept the revision"]);
 }
 
 #[test]

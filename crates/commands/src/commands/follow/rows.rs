@@ -321,8 +321,8 @@ impl RecordList for Entries {
     }
 }
 
-/// `settings list`, including the settings that are not set.
-pub(in crate::commands) struct Settings;
+/// `settings list`, including the settings that are not set, of a cluster at this feature level.
+pub(in crate::commands) struct Settings(pub(in crate::commands) quorate_core::Level);
 
 impl RecordList for Settings {
     type Id = Arc<str>;
@@ -346,6 +346,6 @@ impl RecordList for Settings {
             Record::Setting(text) => text.parse().ok(),
             _ => None,
         });
-        Some(SettingRow::new(definition(&name)?, stored))
+        Some(SettingRow::new(definition(&name)?, stored, self.0))
     }
 }

@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 
 use anyhow::Result;
-use quorate_core::MemberId;
+use quorate_core::{Account, AccountName, MemberId};
 use quorate_node::config::Config;
 use quorate_replica::restore::{
     Choice, RestoreFailure,
-    internal::{Created, Numbering, Options, Prober, restore_alone, restore_members},
+    internal::{Created, Prober, restore_alone, restore_members},
 };
 use serde::Serialize;
 
@@ -29,32 +29,58 @@ pub(in crate::commands) struct RestoredRow {
     revision_raised: bool,
     records: usize,
     accounts: usize,
+    /// The accounts, which include any that were deleted or changed after the data was saved.
+    restored_accounts: Vec<RestoredAccount>,
     members: Vec<u64>,
     missing: Vec<u64>,
     /// Absolute, in the order of `members`.
     data_dirs: Vec<PathBuf>,
+    /// Where the old data is kept.
+    set_aside_dirs: Vec<PathBuf>,
     lock_wait_ms: u64,
     partition_wait_ms: u64,
 }
 
+/// An account of a new cluster, with the names of its roles and the ids of its tokens.
+#[derive(Serialize)]
+struct RestoredAccount {
+    name: String,
+    roles: Vec<String>,
+    tokens: Vec<String>,
+}
+
+impl RestoredAccount {
+    fn new((name, account): &(AccountName, Account)) -> Self {
+        Self {
+            name: name.to_string(),
+            roles: account.roles.iter().map(ToString::to_string).collect(),
+            tokens: account.tokens.keys().map(ToString::to_string).collect(),
+        }
+    }
+
+    fn line(&self) -> String {
+        let [roles, tokens] = [&self.roles, &self.tokens]
+            .map(|names| if names.is_empty() { "none".to_owned() } else { names.join(", ") });
+        format!("  account {}: roles {roles}; tokens {tokens}", self.name)
+    }
+}
+
 impl RestoredRow {
-    pub(in crate::commands) fn new(
-        created: &Created,
-        options: Options,
-        data_dirs: Vec<PathBuf>,
-    ) -> Self {
+    pub(in crate::commands) fn new(created: &Created, data_dirs: Vec<PathBuf>) -> Self {
         let restored = &created.restored;
         let ids = |members: &[MemberId]| members.iter().map(|id| id.get()).collect();
         Self {
             cluster_id: restored.identity.cluster_id.to_string(),
             restore_epoch: restored.identity.restore_epoch.get(),
             revision: restored.revision.get(),
-            revision_raised: options.numbering == Numbering::Raised,
+            revision_raised: created.is_revision_raised,
             records: restored.records,
             accounts: restored.accounts,
+            restored_accounts: created.accounts.iter().map(RestoredAccount::new).collect(),
             members: ids(&restored.members),
             missing: ids(&restored.missing),
             data_dirs,
+            set_aside_dirs: created.set_aside.clone(),
             lock_wait_ms: created.lock_wait_ms,
             partition_wait_ms: created.partition_wait_ms,
         }
@@ -80,10 +106,13 @@ impl RestoredRow {
         }
         if self.accounts > 0 {
             let accounts = text::count(self.accounts as u64, "account");
-            lines.push(format!("kept with their roles and tokens: {accounts}"));
+            lines.push(format!(
+                "{accounts} can log in as listed. Repeat any later deletion of an account, or revocation of a role or token:"
+            ));
+            lines.extend(self.restored_accounts.iter().map(RestoredAccount::line));
         }
-        if self.revision_raised {
-            lines.push("raised the revision by a billion, so that etcd's clients cannot resume at an old one".into());
+        for dir in &self.set_aside_dirs {
+            lines.push(format!("its old data is kept in {}", dir.display()));
         }
         lines
     }
@@ -91,8 +120,7 @@ impl RestoredRow {
 
 pub(super) async fn run(context: &Context, args: SnapshotRestore) -> Result<()> {
     let configs = configs(&args)?;
-    let raises = args.raise_revision || serve_etcd(&configs)?;
-    let options = recover::options(raises, args.overrides);
+    let options = recover::options(args.overrides);
     let is_alone = is_alone(&args, &configs)?;
     let dirs: Vec<_> = match &configs[..] {
         [] => args.data_dir.iter().map(|dir| recover::absolute(dir)).collect(),
@@ -113,16 +141,15 @@ pub(super) async fn run(context: &Context, args: SnapshotRestore) -> Result<()> 
     };
     let created = restored.map_err(|error| explain(&error))?;
     created.warnings.iter().for_each(|it| output::note(&format!("warning: {it}")));
-    let row = RestoredRow::new(&created, options, dirs[..created.restored.members.len()].to_vec());
+    let row = RestoredRow::new(&created, dirs[..created.restored.members.len()].to_vec());
     if !row.missing.is_empty() {
         output::note(&format!(
-            "warning: {} not restored yet. Before you start the cluster, empty the data directory and \
-             restore with --alone, so that the others join; or restore what is missing from the same \
-             backup, with --cluster-id {} --restore-epoch {}{}",
+            "warning: {} not restored yet. Before you start the cluster, restore \
+             again with --alone, so that the others join; or restore what is missing from the same \
+             backup, with --cluster-id {} --restore-epoch {}",
             named(&row.missing),
             row.cluster_id,
             row.restore_epoch,
-            if raises { " --raise-revision" } else { "" }
         ));
     }
     let mut lines = row.lines("restored");
@@ -149,21 +176,6 @@ fn is_alone(args: &SnapshotRestore, configs: &[Config]) -> Result<bool, Failure>
         .hint("with seeds or --alone, restore one coordinator only: the others join it"));
     }
     Ok(is_alone)
-}
-
-/// Whether the members serve etcd's API. They must agree, because all begin with the same state.
-fn serve_etcd(configs: &[Config]) -> Result<bool, Failure> {
-    let find = |etcd| configs.iter().find(|it| it.etcd == etcd).map(|it| it.node.id);
-    match (find(true), find(false)) {
-        (Some(with), Some(without)) => {
-            let message = format!(
-                "coordinator {with} has listen.etcd = true, but coordinator {without} does not"
-            );
-            Err(Failure::usage(message)
-                .hint("set it in all configurations, or add --raise-revision"))
-        }
-        (with, _) => Ok(with.is_some()),
-    }
 }
 
 fn named(members: &[u64]) -> String {
@@ -196,12 +208,14 @@ fn explain(error: &RestoreFailure) -> Failure {
         RestoreFailure::Configuration(_) => Failure::usage(error.to_string()),
         RestoreFailure::Write { written, .. } if !written.is_empty() => {
             let dirs: Vec<_> = written.iter().map(|dir| dir.display().to_string()).collect();
-            refused(error)
-                .hint(format!("delete the contents of {} before you try again", dirs.join(" and ")))
+            refused(error).hint(format!(
+                "{} may hold the new data already: fix the cause, and restore all again",
+                dirs.join(" and ")
+            ))
         }
-        RestoreFailure::Write { .. } | RestoreFailure::NotEmpty(_) => {
-            refused(error).hint("nothing was written")
-        }
+        RestoreFailure::Write { .. }
+        | RestoreFailure::NotEmpty(_)
+        | RestoreFailure::AlreadyRestored(_) => refused(error).hint("nothing was written"),
         _ => refused(error),
     }
 }

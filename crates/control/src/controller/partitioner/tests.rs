@@ -298,8 +298,9 @@ fn a_number_that_somebody_asks_for_replaces_that_of_the_leader() {
 
 #[test]
 fn settings_hold_it_back() {
-    assert_eq!(Partitioner::held(&Settings::default()), Some(HoldReason::Disabled));
-    let enabled = Settings { split_enabled: 1, ..Settings::default() };
+    let disabled = Settings { split_enabled: 0, ..Settings::default() };
+    assert_eq!(Partitioner::held(&disabled), Some(HoldReason::Disabled));
+    let enabled = Settings::default();
     assert_eq!(Partitioner::held(&enabled), None);
     let maintained = Settings { maintenance: 1, ..enabled };
     assert_eq!(Partitioner::held(&maintained), Some(HoldReason::Maintenance));

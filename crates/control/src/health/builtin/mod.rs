@@ -13,6 +13,7 @@
 //! | `history_short` | with etcd's API: the [history](docs/guides/etcd.md#the-history) covers less than five minutes |
 //! | `store_quota`, `prefix_quota` | a [quota](docs/operations/quotas.md#monitoring), or the limit of a disk, is nearly exhausted |
 //! | `security` | a certificate is invalid or [expires soon](docs/operations/certificates.md#expiry) |
+//! | `certificate_expiring` | a client or worker connects with a certificate that [expires soon](docs/operations/certificates.md#expiry) |
 //! | `access_denied` | a client [keeps retrying a call](docs/operations/security.md#denied-calls) that its roles do not allow |
 //! | `token_expiring` | a [token](docs/operations/security.md#rotating-a-token) expires within 14 days, or has expired in the last day |
 //! | `worker_down` | a lost worker has not returned, and no new worker of its service has replaced it |
@@ -47,6 +48,7 @@
 //! another kind of record, add a file and a line in [`all`].
 
 mod age;
+mod client_certificates;
 mod connection;
 mod denials;
 mod history;
@@ -77,7 +79,10 @@ use quorate_core::Name;
 use quorate_replica::redundancy::Redundancy;
 
 use self::age::Ages;
-pub(super) use self::{denials::AccessDenied, history::HistoryShort, security::ConnectionSecurity};
+pub(super) use self::{
+    client_certificates::CertificateExpiring, denials::AccessDenied, history::HistoryShort,
+    security::ConnectionSecurity,
+};
 use super::check::{Findings, HealthCheck, HealthContext};
 
 /// Returns the built-in checks.

@@ -9,7 +9,7 @@ use quorate_tls::internal::utc;
 
 use crate::health::check::{Finding, Findings, HealthCheck, HealthContext, Scope};
 
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+pub(super) const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// An alert is raised in the last 1/N of the lifetime, but no earlier than this before the expiry. Automatic issuers
 /// renew earlier. `config/prometheus/alerts.yml` has the same limits.
 const THRESHOLDS: [(Severity, u32, Duration); 2] = [
@@ -41,10 +41,15 @@ impl HealthCheck for ConnectionSecurity {
     }
 }
 
+/// Returns how urgent it is to renew a certificate with this much of its lifetime left. `None`: it is not yet.
+pub(super) fn severity_of_expiry(left: Duration, lifetime: Duration) -> Option<Severity> {
+    let reached = THRESHOLDS.into_iter().find(|&(_, part, max)| left <= max.min(lifetime / part));
+    reached.map(|(severity, ..)| severity)
+}
+
 fn expiring(expiry: &Expiry, now: SystemTime) -> Option<Finding> {
     let left = expiry.at.duration_since(now).unwrap_or_default();
-    let (severity, ..) =
-        THRESHOLDS.into_iter().find(|&(_, part, max)| left <= max.min(expiry.lifetime / part))?;
+    let severity = severity_of_expiry(left, expiry.lifetime)?;
     let (what, remedy) = match &expiry.ca {
         None => {
             ("the certificate".to_owned(), "renew it (`quorate certificate renew`, or your CA)")

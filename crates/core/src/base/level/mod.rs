@@ -23,9 +23,8 @@
 //!    gain a field.
 //! 3. A changed rule of apply checks [`State::level`] and keeps the old behavior at lower levels.
 //!
-//! A setting's default and bounds never change: an unset value means the same in every release, so
-//! an upgrade does not change behavior. A better value for new clusters is written explicitly by
-//! the founding member, like the values in its configuration.
+//! A setting's bounds never change. Its default changes only with a level, so that an unset value
+//! means the same on every member (`FORMER_DEFAULTS` in `cluster/setting`).
 //!
 //! Invariants: the level in effect never decreases; nothing newer is proposed, stored or applied.
 //! Must not know how members report their supported levels to each other.
@@ -215,6 +214,8 @@ pub(crate) const WITH_SERVING_DRAINS: Level = Level(12);
 
 /// From this level, any change of a partition's processes ends the state that its former owner has kept.
 pub(crate) const WITH_UNOWNED_EPOCHS: Level = Level(13);
+/// From this level, a setting that is not set has the same default in every cluster, however that was founded.
+pub(crate) const WITH_COMMON_DEFAULTS: Level = Level(13);
 /// From this level, a session can be protected from other clients, and can name the file lock that proves its holder's death.
 pub(crate) const WITH_PROTECTED_SESSIONS: Level = Level(13);
 /// From this level, the grant of a raw request lasts until its holder has let go, like that of a lease.
@@ -303,6 +304,7 @@ impl State {
             self.set_policy(&PolicyId::Upgraded, marked);
         }
         self.level = self.level.max(to);
+        self.reload_settings();
     }
 
     /// Returns whether the cluster's first revision is at most a minute old. In old logs, a new cluster served for a

@@ -1,15 +1,16 @@
 //! The transformations of a state for a backup, and for the cluster that is restored from it.
 //!
-//! Invariants: the state and its records keep their revisions, so created and modified revisions
-//! stay accurate; no grant from before a restore survives it: every session has ended and released
-//! what it held, and the former cluster's members are forgotten. Epochs are unchanged: the next
-//! grant's is larger because it has the new restore epoch.
+//! Invariants: records keep their revisions, so created and modified revisions stay accurate; no grant
+//! from before a restore survives it: every session has ended and released what it held, and the former
+//! cluster's members are forgotten. Epochs are unchanged: the next grant's is larger because it has the
+//! restore epoch and the revision that `numbers` chooses.
 //!
 //! The former holders may not know yet that their sessions have ended. So `leases` keeps their keys
 //! until they expire, and says how long the new cluster must delay its grants. `switch` gives a
 //! cluster the same protection when it continues after a rival has served in its place.
 
 pub(crate) mod leases;
+pub(crate) mod numbers;
 pub(crate) mod switch;
 pub(crate) mod writes;
 

@@ -10,8 +10,7 @@
 //!   one by one, so no revision has to release everything at once.
 //! - It opens one session that stands for the rival's leases, and grants nothing until that has expired. A session is used
 //!   because its timer is safe through leader changes, restarts and clock jumps.
-//! - If the rival's revision was raised for etcd's clients, whose fencing token it is, the cluster raises its own beyond it.
-//!   Otherwise it keeps its history.
+//! - It raises its revision beyond the rival's (see `numbers`), which ends its history.
 //!
 //! Invariants: the restore epoch only increases. The cluster keeps its id and the identity that it was founded
 //! with, which names its checkpoints and orders its writes among those of its rivals.

@@ -6,15 +6,21 @@
 //! [`SETTINGS`] lists every setting, and [`Settings`] has their values. A new setting names the feature level that
 //! introduces it (`since`).
 //!
-//! Invariants: no setting can be set so low that settings can no longer be changed; the default and the
-//! bounds of a setting stay as they were released ([`crate::base::level`]).
+//! Invariants: no setting can be set so low that settings can no longer be changed; the bounds of a
+//! setting, and its default at each feature level, stay as they were released ([`crate::base::level`]).
 
 mod define;
 
+use std::sync::Arc;
+
 use self::define::settings;
 use crate::{
-    base::{level::Level, name::Name},
-    store::record::Record,
+    base::{
+        key::Kind,
+        level::{Level, WITH_COMMON_DEFAULTS},
+        name::Name,
+    },
+    store::{record::Record, state::State},
 };
 
 /// The name, default and bounds of a setting.
@@ -24,7 +30,7 @@ pub struct SettingDefinition {
     pub name: &'static str,
     /// A human-readable description.
     pub description: &'static str,
-    /// The value in effect when the setting is unset.
+    /// The value in effect when the setting is unset, at the newest feature level.
     pub default: u64,
     /// The smallest value allowed.
     pub min: u64,
@@ -72,8 +78,8 @@ settings! {
     balance_enabled = 1, 0..=1;
     /// Minimum share of all traffic that a move for traffic must save, in parts per million.
     balance_gain_ppm_min = 100, 0..=1_000_000;
-    /// How often the leader looks for partitions to move, in milliseconds. At 1000 or less, a worker that joins gets its whole share after this time. New clusters begin with 1000.
-    balance_interval_ms = 10_000, 100..=24 * 3_600_000;
+    /// How often the leader looks for partitions to move, in milliseconds. At 1000 or less, a worker that joins gets its whole share after this time.
+    balance_interval_ms = 1_000, 100..=24 * 3_600_000;
     /// Maximum share of a service's load that may be moving at the same time for balance and traffic, in parts per million.
     balance_moved_load_ppm_max = 90_000, 1..=1_000_000;
     /// Maximum share of a service's partitions that may be moving at the same time for balance and traffic, in parts per million.
@@ -192,8 +198,8 @@ settings! {
     sessions_max = 100_000, 1..=10_000_000;
     /// Time after a change of a network in which its partitions are neither split nor merged, in milliseconds.
     split_cooldown_ms = 600_000, 0..=30 * 24 * 3_600_000;
-    /// Whether the leader splits large partitions and merges small ones: 1 yes, 0 no. New clusters begin with 1.
-    split_enabled = 0, 0..=1;
+    /// Whether the leader splits large partitions and merges small ones: 1 yes, 0 no.
+    split_enabled = 1, 0..=1;
     /// How often the leader looks for partitions to split or merge, in milliseconds.
     split_interval_ms = 30_000, 100..=24 * 3_600_000;
     /// A partition is split when its observed load exceeds this, in parts per million.
@@ -211,12 +217,20 @@ settings! {
     /// Maximum number of workers, including those that are down.
     workers_max = 10_000, 1..=100_000;
     /// Whether a partition whose owners keep dying is isolated on a worker of its own (probation), and may wait for one: 1 yes, 0 no, 2 yes unless the cluster had networks before feature level 9.
-    partition_crash_backoff = 2, 0..=2, since 9;
+    partition_crash_backoff = 1, 0..=2, since 9;
     /// Whether survivors take a bounded share for five minutes when most of a large fleet is lost, and former owners get 3 s to return after an outage: 1 yes, 0 no, 2 yes unless the cluster had networks before feature level 9.
-    partition_mass_loss_limit = 2, 0..=2, since 9;
+    partition_mass_loss_limit = 1, 0..=2, since 9;
     /// Whether placement keeps connections off links between workers that stay down: 1 yes, 0 no.
     partition_link_avoidance = 1, 0..=1, since 10;
 }
+
+/// The defaults below [`WITH_COMMON_DEFAULTS`], where they differ.
+const FORMER_DEFAULTS: [(&str, u64); 4] = [
+    ("balance_interval_ms", 10_000),
+    ("partition_crash_backoff", 2),
+    ("partition_mass_loss_limit", 2),
+    ("split_enabled", 0),
+];
 
 /// Maps name prefixes of settings to the sections of a coordinator's
 /// configuration that give their initial values.
@@ -245,14 +259,35 @@ pub fn section_of(name: &str) -> Option<&'static str> {
     SECTIONS.iter().find(|(start, _)| name.starts_with(start)).map(|(_, section)| *section)
 }
 
+impl State {
+    /// Derives the settings from their records again, after the feature level has changed.
+    pub(crate) fn reload_settings(&mut self) {
+        let mut settings = Settings::defaults_at(self.level);
+        for (key, record) in self.records_of(Kind::Setting) {
+            settings.set(self.level, &key.bytes, Some(&record.value));
+        }
+        self.settings = Arc::new(settings);
+    }
+}
+
 impl Settings {
-    /// Sets a value from its already validated record, or resets it to the default. Unknown keys
+    /// Returns the settings of a cluster at `level` that has set none.
+    pub(crate) fn defaults_at(level: Level) -> Self {
+        let mut settings = Self::default();
+        for (name, _) in FORMER_DEFAULTS {
+            settings.set(level, name.as_bytes(), None);
+        }
+        settings
+    }
+
+    /// Sets a value from its already validated record, or resets it to the default at `level`. Unknown keys
     /// are ignored.
-    pub(crate) fn set(&mut self, key: &[u8], record: Option<&Record>) {
+    pub(crate) fn set(&mut self, level: Level, key: &[u8], record: Option<&Record>) {
         let Some(definition) = definition_of(key) else { return };
+        let default = definition.default_at(level);
         let value = match record {
-            Some(Record::Setting(text)) => definition.parse(text).unwrap_or(definition.default),
-            _ => definition.default,
+            Some(Record::Setting(text)) => definition.parse(text).unwrap_or(default),
+            _ => default,
         };
         if let Some(slot) = self.slot(definition.name) {
             *slot = value;
@@ -261,6 +296,22 @@ impl Settings {
 }
 
 impl SettingDefinition {
+    /// Returns the value in effect when the setting is unset, in a cluster at this feature level.
+    #[must_use]
+    pub fn default_at(&self, level: Level) -> u64 {
+        match FORMER_DEFAULTS.iter().find(|(name, _)| *name == self.name) {
+            Some((_, former)) if level < WITH_COMMON_DEFAULTS => *former,
+            _ => self.default,
+        }
+    }
+
+    /// Returns whether the default depends on the cluster's feature level.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_former_default(&self) -> bool {
+        self.default_at(Level::OLDEST) != self.default
+    }
+
     /// Parses a value. Only the canonical form is accepted: `007` and `+7` are rejected.
     ///
     /// # Errors

@@ -92,3 +92,22 @@ fn an_added_setting_survives_a_checkpoint() {
     }
     assert_eq!(builder.finish().unwrap().settings().partition_link_avoidance, 0);
 }
+
+#[test]
+fn an_upgraded_cluster_gets_the_defaults_of_a_new_one_and_keeps_what_was_chosen() {
+    let chosen = Key::setting(&name("split_enabled"));
+    let mut state = empty_state();
+    accept(&mut state, &put(chosen.clone(), Record::Setting("0".into())));
+    accept(&mut state, &Command::RaiseLevel { to: Level::new(12) });
+    let before = state.settings();
+    assert_eq!((before.balance_interval_ms, before.partition_crash_backoff), (10_000, 2));
+
+    accept(&mut state, &Command::RaiseLevel { to: Level::NEWEST });
+    assert_eq!(*state.settings(), Settings { split_enabled: 0, ..Settings::default() });
+    assert_eq!(state.check(), Ok(()));
+
+    let range = KeyRange::Single(chosen);
+    let success = vec![Operation::Delete { range, return_previous: false }];
+    accept(&mut state, &Command::Transaction(Transaction { success, ..Transaction::default() }));
+    assert_eq!(state.settings(), newest_state().settings());
+}

@@ -1,6 +1,6 @@
 //! Leases are sessions, and every session has a lease id.
 //!
-//! An id is the opening revision plus an offset derived from the cluster's identity, so ids from
+//! An id is the lower 48 bits of the opening revision plus an offset derived from the cluster's identity, so ids from
 //! before a restore are unknown after it. An id that a client chose is stored in the session's
 //! label, and must be outside the range of derived ids.
 
@@ -45,7 +45,7 @@ pub(crate) fn grant_label(state: &State, id: i64) -> Result<String, Fault> {
 pub fn lease_id(state: &State, session: SessionId) -> i64 {
     let alive = || state.session(session).and_then(chosen_id);
     let chosen = if state.leases.is_empty() { None } else { alive() };
-    let derived = || offset(state).wrapping_add(session.revision.get()).cast_signed();
+    let derived = || offset(state).wrapping_add(session.revision.get() % DERIVED).cast_signed();
     chosen.or_else(|| state.history.ended_lease(session)).unwrap_or_else(derived)
 }
 
@@ -68,6 +68,9 @@ fn offset(state: &State) -> u64 {
     hash::fold(hash::domain("lease"), identity) >> 3 | 1 << 61
 }
 
+/// Returns the latest revision that gives this id. `None`: it is not a derived id.
 fn revision_of(state: &State, id: i64) -> Option<Revision> {
-    id.cast_unsigned().checked_sub(offset(state)).filter(|it| *it < DERIVED).map(Revision)
+    let lower = id.cast_unsigned().checked_sub(offset(state)).filter(|it| *it < DERIVED)?;
+    let wraps = state.revision().get().saturating_sub(lower) / DERIVED;
+    Some(Revision(wraps * DERIVED + lower))
 }

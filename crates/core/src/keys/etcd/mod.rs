@@ -22,7 +22,7 @@ pub(crate) use self::{
 pub use self::{
     lease::{lease_id, leases, session_of_lease},
     range::{is_compacted, key_value, oldest_start, oldest_start_in},
-    transfer::{beyond_raised_revision, imported, with_raised_revision},
+    transfer::imported,
 };
 pub use crate::keys::apply::etcd::read;
 use crate::{

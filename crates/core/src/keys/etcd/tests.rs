@@ -135,8 +135,19 @@ fn an_imported_state_keeps_its_revisions_and_can_be_watched_from_the_raised_one(
         KeyValue { key, value, created: Revision(3), modified: Revision(8), version: 2, lease: 0 };
     let copy = imported(state().identity(), Revision(9), [entry.clone()]);
     assert_eq!((copy.check(), copy.revision()), (Ok(()), Revision(9)));
-    let raised = reloaded(&with_raised_revision(copy));
+    let raised = reloaded(&crate::internal::restore::with_raised_revision(copy, Revision(1 << 40)));
     assert_eq!((raised.check(), all(&raised, None)), (Ok(()), Ok(vec![entry])));
     assert_eq!(all(&raised, Some(Revision(1_000_000))), Err(Some(Fault::Compacted)));
     assert!(oldest_start(&raised) <= raised.revision() && raised.sessions().len() == 0);
+}
+
+#[test]
+fn a_lease_is_found_by_its_id_at_any_revision() {
+    for revision in [1 << 40, (1 << 48) - 4, 1 << 52] {
+        let mut state = crate::internal::restore::with_raised_revision(state(), Revision(revision));
+        let ids = [(); 3].map(|()| grant(&mut state, 0).unwrap());
+        let sessions = ids.map(|id| session_of_lease(&state, id).unwrap());
+        assert_eq!(sessions.map(|session| lease_id(&state, session)), ids);
+        assert_eq!(leases(&state).collect::<Vec<_>>(), sessions);
+    }
 }

@@ -150,7 +150,7 @@ fn check_totals(state: &State, report: &mut Report) {
 }
 
 fn check_records(state: &State, report: &mut Report) {
-    let mut settings = Settings::default();
+    let mut settings = Settings::defaults_at(state.level());
     for (key, versioned) in state.records() {
         let Versioned { created, modified, version, value } = versioned.as_ref();
         report.require(
@@ -173,7 +173,7 @@ fn check_records(state: &State, report: &mut Report) {
         if let Record::Setting(text) = value {
             let valid = setting::definition_of(&key.bytes).map(|setting| setting.parse(text));
             report.require(matches!(valid, Some(Ok(_))), key, format_args!("{text:?} is valid"));
-            settings.set(&key.bytes, Some(value));
+            settings.set(state.level(), &key.bytes, Some(value));
         }
     }
     let in_force = *state.settings == settings;

@@ -72,7 +72,9 @@ pub(crate) fn setting(change: ChangedRecord<'_>, _: &Context) -> Option<NoticeBo
     let definition = setting::definition_of(&change.key.bytes)?;
     let default = definition.default.to_string();
     let (previous, current) = change.values::<str>();
-    let (before, after) = (previous.unwrap_or(&default), current.unwrap_or(&default));
+    // A change does not say at which feature level it was made, so such a default is unknown.
+    let default = if definition.has_former_default() { "its default" } else { default.as_str() };
+    let (before, after) = (previous.unwrap_or(default), current.unwrap_or(default));
     if before == after {
         return None;
     }

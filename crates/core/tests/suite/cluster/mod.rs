@@ -3,5 +3,6 @@
 mod actions;
 mod clock;
 mod last_write;
+mod numbers;
 mod restore;
 mod switch;

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use quorate_core::{
     ApplyNetwork, Command, Key, KeyRange, Kind, Name, NetworkSpec, Operation, Parallelism,
-    PartitionPolicy, Process, ProcessEdge, Reason, Record, Resources, SETTINGS, Settings, Stamp,
-    State, Transaction, apply, cluster::setting, fixtures::name,
+    PartitionPolicy, Process, ProcessEdge, Reason, Record, Resources, SETTINGS, Stamp, State,
+    Transaction, apply, cluster::setting, fixtures::name,
 };
 
 use crate::generate::IDENTITY;
@@ -83,7 +83,10 @@ fn every_setting_can_be_set_to_its_bounds_and_back() {
             let command = Command::Transaction(Transaction { success, ..Transaction::default() });
             assert!(apply(&mut state, Stamp::at(1), &command).event.is_some());
         }
-        assert_eq!(*state.settings(), Settings::default());
+        for definition in SETTINGS {
+            let default = definition.default_at(state.level());
+            assert_eq!(state.settings().get(&name(definition.name)), Some(default));
+        }
     }
 }
 

@@ -24,6 +24,7 @@ use tokio_util::sync::CancellationToken;
 use super::Members;
 use crate::{
     clock::{Clock as _, LeaderClock},
+    config::InitialSettings,
     consensus::{leading_term, proposer, while_leader},
     transport::{Lane, Peer},
 };
@@ -39,6 +40,8 @@ type Known = BTreeMap<MemberId, Option<Level>>;
 pub(crate) struct LevelKeeper {
     members: Members,
     clock: Arc<LeaderClock>,
+    /// The settings in this member's file, which a new default must not replace.
+    configured: InitialSettings,
     /// Handles to members, by id and address.
     peers: BTreeMap<(MemberId, String), Arc<dyn Peer>>,
     /// The members that held the level back, as last logged.
@@ -46,14 +49,19 @@ pub(crate) struct LevelKeeper {
 }
 
 impl LevelKeeper {
-    pub(crate) fn new(members: Members, clock: Arc<LeaderClock>) -> Self {
-        Self { members, clock, peers: BTreeMap::new(), held_back: String::new() }
+    pub(crate) fn new(
+        members: Members,
+        clock: Arc<LeaderClock>,
+        configured: InitialSettings,
+    ) -> Self {
+        Self { members, clock, configured, peers: BTreeMap::new(), held_back: String::new() }
     }
 
     /// Runs until the cluster reaches the highest level that this coordinator supports and no member is refused, or until
     /// `stop`.
     pub(crate) async fn run(mut self, stop: CancellationToken) {
-        let mut first = Self::new(self.members.clone(), self.clock.clone());
+        let mut first =
+            Self::new(self.members.clone(), self.clock.clone(), self.configured.clone());
         stop.run_until_cancelled(futures::future::join(first.open_gate(), self.poll())).await;
     }
 
@@ -129,7 +137,7 @@ impl LevelKeeper {
         let held_back = held_back(&known, in_force);
         if held_back.is_empty() {
             let least = known.values().copied().flatten().min().unwrap_or_default();
-            self.members.raise(&known, least).await;
+            self.members.raise(&known, least, &self.configured).await;
         } else if held_back != self.held_back {
             log::info!(
                 feature_level = in_force.get(),
@@ -175,12 +183,22 @@ impl Members {
 
     /// Raises the level, unless the membership has changed since the poll. A failure is retried at
     /// the next poll.
-    async fn raise(&self, known: &Known, to: Level) {
+    async fn raise(&self, known: &Known, to: Level, configured: &InitialSettings) {
         let Ok(_turn) = self.turn.acquire().await else { return };
         let Ok(Some(now)) = self.read_committed().await else { return };
         if !addresses(now.members.membership()).keys().eq(known.keys()) {
             return;
         }
+
+        if let Some(command) = configured.command_before_raise(&now.view.state, to) {
+            let origin = Origin::new("configuration", "kept, since the default changes");
+            let request = EncodedRequest::new(&Request { origin, ..command.into() });
+            let Ok(waiting) = self.proposer.submit(request, proposer::Origin::Forwarded) else {
+                return;
+            };
+            let Ok(Ok(_)) = waiting.await else { return };
+        }
+
         let request = raise_request(to, "all members support the feature level");
         let submitted = self.proposer.submit_unchecked(request, proposer::Origin::Forwarded);
         let Ok(waiting) = submitted else { return };

@@ -120,6 +120,39 @@ async fn a_tenant_resizes_its_set_although_another_has_a_worker_with_its_label()
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
+async fn a_client_certificate_that_expires_soon_raises_an_alert_until_it_is_renewed() {
+    use quorate_tls::{Authority, Purpose};
+
+    use crate::sockets::secured::{DAY, client, issue, of_member};
+
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let ca = Authority::new("cluster", DAY).unwrap();
+    issue(dir, &ca, Purpose::Member, "node1", &[&ca]);
+    issue(dir, &ca, Purpose::Client, "alice", &[&ca]);
+    let brief = ca.sign(Purpose::Client, "alice", &[], Duration::from_secs(300)).unwrap();
+    std::fs::write(dir.join("alice.pem"), brief.certificate).unwrap();
+    std::fs::write(dir.join("alice.key"), brief.key).unwrap();
+
+    let mut cluster = crate::sockets::cluster::start_cluster(1).await;
+    cluster.stop(quorate_core::MemberId(1)).await.unwrap();
+    cluster.secure(1, of_member(dir, 1, SecurityMode::Tls));
+    crate::sockets::cluster::restart_all(&mut cluster).await;
+    let admin = client(&cluster, of_client(dir, "alice"));
+    admin.put(quorate_core::Key::setting(&name("health_interval_ms")), "100").await.unwrap();
+
+    let is_raised = async || {
+        let alerts = admin.list_alerts().await.unwrap().value;
+        alerts.iter().any(|it| it.id.check.as_str() == "certificate_expiring")
+    };
+    until("an alert", async || is_raised().await).await;
+    issue(dir, &ca, Purpose::Client, "alice", &[&ca]);
+    until("the alert clears", async || !is_raised().await).await;
+    cluster.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_lasting_denial_reaches_the_program_and_an_alert_until_it_is_granted() {
     const MISSING: &str = "write keys:elections/shop-sweep/*";
     let teams = Teams::new().await;

@@ -157,15 +157,11 @@ async fn a_restored_cluster_refuses_old_tokens_sessions_and_epochs() {
         cluster.stop(MemberId(id)).await.unwrap();
     }
     let configs: Vec<Config> = ids.map(|id| cluster.config(id)).into();
-    let refused = restore::restore(file.path(), &configs, Choice::default()).await.unwrap_err();
-    assert!(matches!(refused, restore::RestoreFailure::NotEmpty(_)), "{refused}");
-    for config in &configs {
-        std::fs::remove_dir_all(&config.node.data_dir).unwrap();
-    }
     let restored = restore::restore(file.path(), &configs, Choice::default()).await.unwrap();
     assert_eq!(restored.members, ids.map(MemberId));
     assert!(restored.missing.is_empty() && restored.identity.cluster_id != token.cluster_id);
     assert!(restored.identity.restore_epoch > token.restore_epoch);
+    assert!(restored.revision > token.revision.next(), "it skips the lost revisions");
     restart_all(&mut cluster).await;
 
     let clients = connect(cluster.node(3)).await;

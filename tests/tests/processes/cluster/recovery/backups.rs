@@ -22,7 +22,6 @@ fn a_backup_goes_through_pipes_whole_or_fails() {
     site.start("quorate snapshot save - > /dev/full").fails(1, "cannot write the backup");
 
     drop(running);
-    site.start("quorate snapshot restore saved --config 1.toml").fails(1, "not empty");
     site.wipe(1);
     site.start("head -c 99999 saved | quorate snapshot restore - --config 1.toml")
         .fails(1, "truncated");
@@ -43,7 +42,6 @@ fn a_restore_with_seeds_accepts_what_a_waiting_seed_left_and_the_others_join() {
     site.start("quorate snapshot restore backup --config 2.toml").fails(1, "in use");
     drop(waiting);
     let restore = "quorate snapshot restore backup --config 2.toml --config 1.toml";
-    site.start(&format!("{restore} --config 3.toml")).fails(1, "not empty");
     site.start(&format!("{restore} --cluster-id 0123456789abcdef --restore-epoch 1"))
         .fails(2, "restore one coordinator only");
     site.succeed(restore);
@@ -54,6 +52,37 @@ fn a_restore_with_seeds_accepts_what_a_waiting_seed_left_and_the_others_join() {
     site.wipe(3);
     let _third = site.serve(3);
     site.await_voters(3, 3);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_restore_sets_old_data_aside_lists_the_accounts_and_raises_the_revision_each_time() {
+    let site = Site::with_seeds(3);
+    let running = site.form();
+    site.succeed(
+        "quorate role set shop --allow 'read keys' && quorate account set web --role shop",
+    );
+    site.succeed("quorate account token web --id ci --file token && quorate snapshot save backup");
+    let lost = site.json("quorate kv put orders 8").remove(0);
+    site.succeed("mkdir data/1/certificates && touch data/1/certificates/ca.key data/4/notes");
+    drop(running);
+
+    site.start("quorate snapshot restore backup --config 4.toml").fails(1, "not empty");
+    let restore = "quorate snapshot restore backup --config 1.toml";
+    let said = site.succeed(&format!("{restore} --config 2.toml --config 3.toml"));
+    assert!(said.contains("account web: roles shop; tokens ci"), "{said}");
+    assert_eq!(said.matches("old data is kept in").count(), 3, "{said}");
+    site.succeed("ls data/{1,2,3}/removed-1/identity data/1/certificates/ca.key");
+
+    let mut revisions = vec![lost["revision"].as_u64().unwrap()];
+    for command in [restore, "quorate recover --config 1.toml --yes", restore] {
+        revisions.push(site.json(command)[0]["revision"].as_u64().unwrap());
+    }
+    assert!(revisions.is_sorted_by(|one, next| one < next), "{revisions:?}");
+
+    let _running = [1, 2, 3].map(|machine| site.serve(machine));
+    site.await_voters(3, 3);
+    assert_eq!(site.get(3, "orders"), "7");
 }
 
 #[test]

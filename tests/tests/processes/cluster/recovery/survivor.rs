@@ -31,7 +31,7 @@ fn entries_that_are_not_known_to_be_committed_survive() {
     let saved = read_backup(&site.path("backup")).unwrap().state;
     assert!(saved.get(&quorate_core::Key::entry("in-doubt")).is_some());
     let recovered = site.json("quorate recover --config 1.toml --yes").remove(0);
-    assert_eq!(recovered["revision"], saved.revision().get());
+    assert!(recovered["revision"].as_u64().unwrap() > saved.revision().get());
     assert_eq!(recovered["former_cluster_id"], saved.identity().cluster_id.to_string());
     assert!(recovered["restore_epoch"].as_u64().unwrap() > 0);
     let _first = site.serve(1);

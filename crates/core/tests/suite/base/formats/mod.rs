@@ -472,7 +472,11 @@ fn stored_bytes_stay_the_same() {
     gate::add(&mut golden);
     golden.add("event", &event());
     golden.add("summary", &summary());
-    for SettingDefinition { name, default, min, max, since, .. } in SETTINGS {
+    for setting @ SettingDefinition { name, min, max, since, .. } in SETTINGS {
+        let default = setting.default_at(*since);
+        if setting.default != default {
+            golden.add_text(&format!("setting.{name}.newest"), &setting.default.to_string());
+        }
         golden.add_text(&format!("setting.{name}"), &format!("{default} {min} {max} {since}"));
     }
     golden.add_text("hash.empty", &State::new(IDENTITY).hash().to_string());

@@ -4,16 +4,16 @@
 //! | --- | --- |
 //! | is its predecessor | delays its grants from its start, as its lineage says, or for the TTL that the other reports |
 //! | has just had a quorum | delays its grants for the other's TTL |
-//! | has had holders under a higher restore epoch, or while this one did not serve | commits a switch (`quorate_core`'s `restore::switch`) |
+//! | has had holders or writes under a higher restore epoch, or holders while this one did not serve | commits a switch (`quorate_core`'s `restore::switch`) |
 //!
 //! Invariant: a member stores the need for a switch, and tells its peers, before it participates again. Until the switch is
-//! applied, it renews no session, opens none, and grants nothing.
+//! applied, it renews no session and accepts no write, which would get a lower revision than the rival's.
 
 use std::time::Duration;
 
 use quorate_core::{
     Command, Origin, Request, RestoreEpoch, Revision,
-    internal::restore::{Lease, awaited_ttl_ms},
+    internal::restore::{Lease, SwitchNumbers, awaited_ttl_ms},
 };
 use quorate_platform::log;
 use quorate_proto::v1::ClusterLeases;
@@ -27,23 +27,18 @@ impl Rivals {
     /// Returns how long `command` must wait at most for the holders of another cluster. `None`: it need not.
     pub(crate) fn lease_wait(&self, command: &Command) -> Option<Duration> {
         let lease = Lease::granted_by(command);
-        if lease.is_none()
-            && !matches!(
-                command,
-                Command::OpenSession { .. }
-                    | Command::OpenSessionOnce { .. }
-                    | Command::OpenProtectedSession { .. }
-            )
-        {
+        let known = self.known.lock();
+        if lease.is_none() && known.rivalry.rival_leases.is_none() {
             return None;
         }
+
+        // A suspended member refuses the write immediately, and gives the reason.
         let view = self.members.published.load();
-        if self.needs_switch(&view) {
+        if Self::pending_switch(&known, &view).is_some() && known.suspension.is_none() {
             return Some(ASK_INTERVAL);
         }
 
         let lease = lease?;
-        let known = self.known.lock();
         if !known.is_informed && !self.members.raft.is_leader() {
             return Some(ASK_INTERVAL);
         }
@@ -127,17 +122,19 @@ impl Rivals {
 
     /// Commits the switch, if one is needed and this member leads. A failure is retried after the next round.
     pub(super) async fn switch(&self) {
-        let view = self.members.published.load();
-        let Some(leases) = Self::pending_switch(&self.known.lock(), &view) else { return };
+        let pending = Self::pending_switch(&self.known.lock(), &self.members.published.load());
+        let Some(leases) = pending else { return };
         if self.members.contact.leader() != Some(self.members.me) {
             return;
         }
 
-        let command = Command::Switch {
-            above: RestoreEpoch(leases.restore_epoch),
-            ttl_ms: leases.ttl_ms,
-            revision: Revision(leases.revision),
-        };
+        let above = RestoreEpoch(leases.restore_epoch);
+        let now_ms = self.parts.clock.unix_ms();
+        let SwitchNumbers { revision, wait } =
+            SwitchNumbers::after(above, Revision(leases.revision), now_ms);
+        tokio::time::sleep(wait).await;
+
+        let command = Command::Switch { above, ttl_ms: leases.ttl_ms, revision };
         let origin = Origin::new("leader", "a rival cluster has served in this one's place");
         let request = EncodedRequest::new(&Request { origin, ..command.into() });
         let outcome = match self.members.proposer.submit(request, proposer::Origin::Forwarded) {
@@ -147,7 +144,7 @@ impl Rivals {
         if let Ok(Ok(Ok(_))) = outcome {
             log::warn!(
                 wait_ms = leases.ttl_ms,
-                "a rival cluster has had holders: this one takes a higher restore epoch, ends its \
+                "a rival cluster has served: this one takes a higher restore epoch and revision, ends its \
                  sessions, and grants nothing until the rival's leases have expired"
             );
         }

@@ -28,7 +28,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use parking_lot::Mutex;
 use quorate_core::{
     ClusterId, MemberId, Revision,
-    internal::restore::{beyond_raised_revision, holders_ttl_ms},
+    internal::restore::{holders_ttl_ms, unused_revision},
 };
 use quorate_proto::v1::{self, ClusterChoice, ClusterLeases, Lineage, Rivalry, WritePosition};
 use quorate_storage::{Disk, LogId, Storage, internal::state_after_log};
@@ -377,7 +377,7 @@ impl Rivals {
         let leases = ClusterLeases {
             restore_epoch: state.identity().restore_epoch.get(),
             ttl_ms: holders_ttl_ms(&state, began),
-            revision: beyond_raised_revision(&state).map_or(0, Revision::get),
+            revision: unused_revision(&state).get(),
         };
         let summary =
             LogSummary { last_entry, began, last_write: writes::of_state(&state), leases };

@@ -75,7 +75,9 @@ impl Rival {
 
         let mut leases = self.side.leases;
         let is_related = self.side.is_kin(own) || self.side.has_started;
-        if is_related && self.side.has_predecessor_beside(own) {
+        // Clients remember the revisions of the rival's writes, even if it has had no holder.
+        let has_written = self.side.has_started && self.side.has_data_beyond(own);
+        if has_written || is_related && self.side.has_predecessor_beside(own) {
             leases.ttl_ms = leases.ttl_ms.max(UNKNOWN_TTL_MS);
         }
 
