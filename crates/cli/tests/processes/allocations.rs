@@ -66,7 +66,10 @@ fn pools_are_created_shared_and_deleted() {
     assert_eq!((&ads["weight"], &ads["limit"]), (&json!(2), &json!({})));
     cluster.run(&["pool", "delete", "batch"]).fails(1, &["2 allocations"]);
     cluster.run(&["allocation", "release", &first, "--epoch", "0.1"]).fails(1, &["STALE_EPOCH"]);
-    cluster.run(&["allocation", "release", &first]).text(0);
+    cluster.run(&["allocation", "release", &first]).fails(1, &["may still be using", "--epoch"]);
+    let rows = cluster.json(&["allocation", "list"]);
+    let epoch = rows.iter().find_map(|row| row["epoch"].as_str()).unwrap();
+    cluster.run(&["allocation", "release", &first, "--epoch", epoch]).text(0);
     until_blocking("the second is granted", || {
         let rows = cluster.json(&["allocation", "list"]);
         rows.len() == 1 && rows[0]["state"] == "granted"
@@ -200,8 +203,9 @@ fn a_revoked_command_is_asked_to_stop_and_killed_before_the_next_one_starts() {
     let mut impatient = pool_run("borrower", "gpu=2", "true");
     impatient.splice(3..3, ["--wait", "0"]);
     cluster.run(&impatient).fails(1, &["it needs 2 gpu, and 1 of 2 are free"]);
-    let script = format!("! kill -0 {pid} 2>/dev/null && echo $QUORATE_UNITS_GPU");
-    assert_eq!(cluster.run(&pool_run("owner", "gpu=2", &script)).text(0), "a,b\n");
+    let script =
+        format!("! kill -0 {pid} 2>/dev/null && echo $QUORATE_UNITS_GPU $CUDA_VISIBLE_DEVICES");
+    assert_eq!(cluster.run(&pool_run("owner", "gpu=2", &script)).text(0), "a,b a,b\n");
     assert_eq!((first.line().as_deref(), first.ended().code()), (Some("asked"), Some(6)));
 }
 

@@ -255,7 +255,7 @@ pub(crate) enum AllocationCommand {
         /// Allocation, such as batch/17
         #[arg(value_name = "ID", value_parser = allocation)]
         id: AllocationId,
-        /// Release the allocation only if it was granted in this epoch [default: its current epoch]
+        /// Release the allocation only if it was granted in this epoch; required for a granted raw request
         #[arg(long, value_name = "EPOCH", value_parser = epoch)]
         epoch: Option<Epoch>,
     },
@@ -407,7 +407,8 @@ Examples:
 const REQUEST_EXAMPLES: &str = "\
 The allocation waits until the whole amount can be granted. The command returns before that:
 `quorate allocation list --watch` shows when it is granted. The allocation ends with its session
-or partition. To wait for an allocation and use it, see `pool run`.
+or partition. If it is revoked, release it within the pool's grace period, or its session is evicted.
+To wait for an allocation and use it, see `pool run`.
 
 Examples:
   quorate allocation request batch --tenant reports --amount cpu=2,memory=4GiB --session 0.17
@@ -416,7 +417,8 @@ Examples:
 const RELEASE_EXAMPLES: &str = "\
 Allocations that a network requires for its partitions (`pool` in its policy) cannot be released
 here: change the network instead. An allocation in use, such as that of `pool run`, is revoked. It
-ends when its client has stopped.
+ends when its client has stopped. A granted raw request (`allocation request`) is freed immediately,
+so its holder must have stopped, and you must name its --epoch.
 
 Examples:
   quorate allocation release batch/17

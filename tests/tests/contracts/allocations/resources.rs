@@ -6,7 +6,7 @@ use quorate_control::coordinator::Coordinator;
 use quorate_core::{
     AllocationId, AllocationState, Command, Holder, Key, Kind, Load, LoadId, MemberId, Pool,
     PoolPolicy, Record, Reply, RequestAllocation, Resources, SessionId, State, Tenant,
-    fixtures::name,
+    fixtures::name, internal::is_evicted,
 };
 use quorate_node::Node;
 use quorate_proto::{
@@ -66,6 +66,25 @@ fn granted(state: &State) -> BTreeMap<String, usize> {
         }
     }
     granted
+}
+
+/// The releases of all grants that are being revoked.
+fn revoked(state: &State) -> Vec<Command> {
+    let ids = state.records_of(Kind::Allocation).filter_map(|(key, _)| key.as_allocation());
+    let release = |id: AllocationId| match &state.allocation(&id)?.state {
+        AllocationState::Revoking { grant, .. } => {
+            Some(Command::ReleaseAllocation { epoch: Some(grant.epoch), id })
+        }
+        _ => None,
+    };
+    ids.filter_map(release).collect()
+}
+
+pub(super) async fn release_revoked(coordinator: &Coordinator) {
+    let releases = revoked(&coordinator.view().state);
+    for release in releases {
+        propose(coordinator, release).await.unwrap();
+    }
 }
 
 fn grants(expected: &[(&str, usize)]) -> BTreeMap<String, usize> {
@@ -131,7 +150,7 @@ async fn contending_tenants_get_fair_shares_and_a_closed_session_frees_its_grant
 
 /// Guarantee 28.
 #[tokio::test(crate = "simulated")]
-async fn a_guarantee_preempts_excess_grants_after_the_grace_period() {
+async fn a_preempted_raw_request_is_granted_to_nobody_else_until_its_holder_releases_it() {
     let cluster = SimCluster::serving(3).await;
     let coordinator = cluster.node(1).coordinator();
     let policy = PoolPolicy { grace_ms: 300, ..PoolPolicy::default() };
@@ -142,6 +161,9 @@ async fn a_guarantee_preempts_excess_grants_after_the_grace_period() {
     }
     until_state(coordinator, |state| granted(state) == grants(&[("a", 3)])).await;
     let wanted = ask(coordinator, b, "b", amount(3, 0)).await;
+    until_state(coordinator, |state| is_evicted(state, a)).await;
+    assert_eq!(granted(&coordinator.view().state), grants(&[("a", 3)]));
+    release_revoked(coordinator).await;
     let shares = grants(&[("a", 2), ("b", 1)]);
     until_state(coordinator, |state| granted(state) == shares).await;
     let view = coordinator.view();
@@ -150,10 +172,9 @@ async fn a_guarantee_preempts_excess_grants_after_the_grace_period() {
     let mut ended = None;
     for event in view.state.history().from(view.state.history().oldest()) {
         for change in &event.changes {
-            let Some(Record::Allocation(it)) = change.current.as_ref().map(|it| &it.value) else {
-                continue;
-            };
-            if let AllocationState::Revoking { until_ms, why, .. } = &it.state {
+            if let Some(Record::Allocation(it)) = change.current.as_ref().map(|it| &it.value)
+                && let AllocationState::Revoking { until_ms, why, .. } = &it.state
+            {
                 assert_eq!((&why.request, event.origin.label.as_ref()), (&wanted, "distributor"));
                 assert_eq!(event.origin.reason.as_ref(), "pool p: b below guarantee");
                 assert_eq!(*until_ms, event.time_ms + 300);
@@ -188,6 +209,10 @@ async fn an_idle_grant_is_revoked_for_a_waiting_request() {
     let has = |state: &State, id: &AllocationId| {
         state.allocation(id).is_some_and(|it| it.grant().is_some())
     };
+    until_state(coordinator, |state| !revoked(state).is_empty()).await;
+    tokio::time::sleep(std::time::Duration::from_secs(5)).await;
+    assert!(has(&coordinator.view().state, &idle), "its holder may still use it");
+    release_revoked(coordinator).await;
     until_state(coordinator, |state| has(state, &waits)).await;
     let view = coordinator.view();
     assert!(view.state.allocation(&idle).is_none() && has(&view.state, &used));

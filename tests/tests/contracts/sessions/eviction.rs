@@ -48,6 +48,27 @@ pub(crate) async fn assigned(ownership: &mut Ownership) -> OwnedPartition {
     soon("a partition is assigned", next).await
 }
 
+#[tokio::test(crate = "simulated")]
+async fn closing_the_session_of_another_client_evicts_it() {
+    let cluster = SimCluster::serving(3).await;
+    apply(&cluster.client(), "n").await;
+    let mut owner = own(&cluster.client(), "owner", Duration::from_secs(10));
+    let held = assigned(&mut owner).await;
+    let session = owner.session().unwrap().id().to_string();
+
+    let other = cluster.channel(MemberId(2));
+    let closed = must(&other, "session/close", json!({ "session": session })).await;
+    assert_eq!(closed["evicted"], true);
+    assigned(&mut own(&cluster.client(), "next", LONG_TTL)).await;
+    assert!(!held.may_act());
+
+    // A client that does not ask for protection closes its session as before.
+    let opened = must(&other, "session/open", json!({ "ttl_ms": 10_000 })).await;
+    let closed = must(&other, "session/close", json!({ "session": opened["session"] })).await;
+    assert_ne!(closed["evicted"], true);
+    cluster.shutdown().await;
+}
+
 /// The holder ignores every request to stop, and keeps sending keep-alives.
 #[tokio::test(crate = "simulated")]
 async fn an_evicted_worker_keeps_its_partition_until_its_lease_ends_and_no_longer() {

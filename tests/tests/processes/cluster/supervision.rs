@@ -136,6 +136,24 @@ fn the_container_listens_on_all_interfaces_and_runs_the_command_of_the_unit() ->
 
 #[test]
 #[ignore = "slow"]
+fn the_unit_of_the_sidecar_is_valid_and_lets_its_program_save() -> Result<()> {
+    let unit = read("systemd/quorate-sidecar.service")?;
+    ensure!(
+        value(&unit, "KillMode=")? == "mixed" && value(&unit, "TimeoutStopSec=")? == "infinity"
+    );
+    if quorate_skip::missing_programs(&["systemd-analyze"]) {
+        return Ok(());
+    }
+    let folder = tempfile::tempdir()?;
+    let file = folder.path().join("carts.service");
+    fs::write(&file, unit.replace("/usr/local/bin/quorate", "/bin/true"))?;
+    let ran = finish(Command::new("systemd-analyze").arg("verify").arg(&file))?;
+    ensure!(ran.code == 0 && ran.stderr.is_empty(), "{}", ran.stderr);
+    Ok(())
+}
+
+#[test]
+#[ignore = "slow"]
 fn the_unit_runs_as_the_owner_of_its_key() -> Result<()> {
     let unit = read("systemd/quorate.service")?;
     let user = value(&unit, "User=")?;

@@ -142,7 +142,7 @@ fn check(site: Site<'_>, owner: Owner, scenario: Scenario) {
             let supervisor = job.pid("supervisor");
             fs::write(job.dir.join("finish"), "").unwrap();
             until_blocking(&name, || !runs(supervisor));
-            return assert_eq!(children.map(runs), [false, true, true, true], "{name}");
+            assert_eq!(children.map(runs), [false; 4], "{name}");
         }
     }
     until_blocking(&name, || !children.into_iter().any(runs));
@@ -155,7 +155,7 @@ fn check(site: Site<'_>, owner: Owner, scenario: Scenario) {
 
 #[test]
 #[ignore = "slow"]
-fn all_descendants_are_signalled_and_awaited_unless_the_command_ends_normally() {
+fn all_descendants_are_signalled_and_awaited_however_the_command_ends() {
     let cluster = Cluster::start();
     let site = Site { endpoints: &cluster.endpoints, dir: cluster.dir() };
     thread::scope(|scope| {
@@ -163,6 +163,26 @@ fn all_descendants_are_signalled_and_awaited_unless_the_command_ends_normally() 
             scope.spawn(move || SCENARIOS.into_iter().for_each(|it| check(site, owner, it)));
         }
     });
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_daemon_outlives_its_command_only_with_keep_daemons() {
+    let cluster = Cluster::start();
+    cluster.run(&["pool", "create", "gpus", "--capacity", "gpu=1"]).text(0);
+    // The substitution ends once the daemon has left the process group and closed its output.
+    let script = "echo $(setsid sh -c 'echo $$; exec sleep 60 >/dev/null 2>&1' </dev/null &)";
+    for line in ["lock a", "pool run gpus --amount gpu=1"] {
+        for (flag, is_kept) in [("", false), ("--keep-daemons", true)] {
+            let mut args: Vec<&str> = line.split(' ').chain(flag.split_whitespace()).collect();
+            args.extend(["--", "sh", "-c", script]);
+            let daemon = cluster.run(&args).text(0).trim().parse().unwrap();
+            assert_eq!(runs(daemon), is_kept, "{line} {flag}");
+            if is_kept {
+                signal(daemon, Signal::KILL);
+            }
+        }
+    }
 }
 
 #[test]

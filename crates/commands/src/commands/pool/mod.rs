@@ -130,6 +130,27 @@ async fn request(context: &Context, args: AllocationRequest) -> Result<()> {
     context.output.one(&line, &row)
 }
 
+/// A raw request is freed immediately when it is released, so the user must know its grant.
+async fn refuse_if_in_use(
+    context: &Context,
+    client: &Client,
+    id: &AllocationId,
+    allocation: &quorate_core::Allocation,
+) -> Result<()> {
+    let Some(grant) = allocation.grant().filter(|_| !allocation.required) else { return Ok(()) };
+    let status =
+        by_id::<AllocationStatus>(client, KeyRange::Single(Key::of::<AllocationStatus>(id))).await;
+    if status.map_err(|error| context.explain(&error))?.values().any(AllocationStatus::is_lease) {
+        return Ok(());
+    }
+    let message = format!("session {} may still be using allocation {id}", grant.session);
+    let hint = format!(
+        "if it has stopped, add --epoch {}; otherwise run `quorate session evict {}`",
+        grant.epoch, grant.session
+    );
+    Err(crate::failure::Failure::rejected(message).hint(hint).into())
+}
+
 async fn release(context: &Context, id: &AllocationId, epoch: Option<Epoch>) -> Result<()> {
     let client = context.client()?;
     let epoch = match epoch {
@@ -139,7 +160,10 @@ async fn release(context: &Context, id: &AllocationId, epoch: Option<Epoch>) -> 
             let page = call.await.map_err(|error| context.explain(&error))?.value;
             let found = page.records.first().map(|(_, record)| &record.value);
             match found {
-                Some(Record::Allocation(allocation)) => allocation.grant().map(|it| it.epoch),
+                Some(Record::Allocation(allocation)) => {
+                    refuse_if_in_use(context, &client, id, allocation).await?;
+                    allocation.grant().map(|it| it.epoch)
+                }
                 _ => None,
             }
         }

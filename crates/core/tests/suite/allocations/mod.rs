@@ -291,6 +291,25 @@ fn a_grant_that_is_asked_back_ends_after_the_grace_and_waits_again() {
 }
 
 #[test]
+fn from_level_13_a_raw_grant_outlasts_its_deadlines_and_its_deleted_partition() {
+    let (mut state, session) = with_worker();
+    run(&mut state, &Command::RaiseLevel { to: quorate_core::Level::new(13) }).unwrap();
+    let id = request(&mut state, "a", amount(2, 0), Holder::Partition(partition(0)));
+    assign(&mut state, session, &[0]);
+    grant(&mut state, &[&id]);
+    let first = epoch(&state, &id).unwrap();
+
+    assert_eq!(changed(&mut state, 2_000, &end(&id, first, EndReason::Idle)), 1);
+    assert_eq!(changed(&mut state, 9_000, &end(&id, first, EndReason::GraceOver)), 0);
+    run(&mut state, &Command::DeleteNetwork { name: name("n") }).unwrap();
+    assert_eq!(granted(&state, CPU), 2);
+
+    let epoch = state.partition(&partition(0)).unwrap().epoch.unwrap();
+    run(&mut state, &Command::ReleasePartition { id: partition(0), epoch }).unwrap();
+    assert!(state.allocation(&id).is_none());
+}
+
+#[test]
 fn what_is_in_use_is_not_idle() {
     let (mut state, session) = with_pool();
     let id = request(&mut state, "a", amount(1, 1), Holder::Session(session));

@@ -1,11 +1,12 @@
 //! Killed sidecars. Their TTL exceeds the deadline, so expiry cannot be what ends a wait.
 
-use std::fs;
+use std::{fs, path::Path};
 
 use quorate_testkit::internal::until_blocking;
 use rustix::process::Signal;
+use serde_json::Value;
 
-use super::{STARTED, copy, rig::Sidecar};
+use super::{STARTED, copy, partition, rig::Sidecar};
 use crate::harness::{Cluster, Running, command, runs, signal};
 
 #[test]
@@ -80,4 +81,57 @@ fn the_program_dies_with_its_sidecar_and_its_supervisor() {
     signal(supervisor, Signal::KILL);
     sidecar.signal(Signal::KILL);
     until_blocking("the process group is killed", || !runs(program) && !runs(child));
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_killed_copy_keeps_its_shard_until_the_last_process_that_it_started_has_exited() {
+    let cluster = Cluster::start();
+    // The child has nothing else in common with its parent: no session, variable or descriptor.
+    let child = "for fd in {3..99}; do eval \"exec $fd>&-\"; done; echo $$ $1 >tmp; mv tmp pids; exec sleep 60";
+    let script = format!(
+        "{STARTED}; grep -q gained; setsid env -i PATH=\"$PATH\" bash -c '{child}' child $PPID & wait"
+    );
+    let killed = Sidecar::start(&cluster, "s --shards 1 --name a --ttl 10m", &script);
+    let pids = until_blocking("the grant", || fs::read_to_string(killed.file("pids")).ok());
+    let pids: Vec<u32> = pids.split_whitespace().map(|it| it.parse().unwrap()).collect();
+    let [child, supervisor] = pids[..] else { panic!("{pids:?}") };
+    let next = copy(&cluster, "b", "--log info");
+
+    killed.signal(Signal::STOP);
+    signal(supervisor, Signal::KILL);
+    killed.signal(Signal::KILL);
+    until_blocking("the search", || next.sidecar.log().contains("that it started is running"));
+    until_blocking("the program's end", || !runs(killed.program()));
+    assert!(runs(child));
+    assert_eq!(partition(&cluster)["owner"], "s.a");
+
+    signal(child, Signal::KILL);
+    next.receives("gained");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_lock_file_that_names_another_session_ends_nothing() {
+    let cluster = Cluster::start();
+    let owner = copy(&cluster, "a", "");
+    let gained = owner.receives("gained");
+    let files = || {
+        let entries = fs::read_dir(cluster.dir().join("run")).unwrap();
+        entries.map(|entry| entry.unwrap().path()).collect::<Vec<_>>()
+    };
+    let claim = |path: &Path| serde_json::from_slice::<Value>(&fs::read(path).unwrap()).unwrap();
+    let of_owner = files().remove(0);
+
+    let killed = copy(&cluster, "b", "");
+    let file = files().into_iter().find(|path| *path != of_owner).unwrap();
+    let mut wrong = claim(&file);
+    wrong["session"] = claim(&of_owner)["session"].take();
+    fs::write(&file, wrong.to_string()).unwrap();
+    killed.sidecar.signal(Signal::KILL);
+
+    until_blocking("the refusal", || {
+        owner.sidecar.log().contains("has not declared this file lock")
+    });
+    assert_eq!(partition(&cluster)["epoch"], gained["epoch"]);
 }

@@ -134,6 +134,39 @@ fn a_partition_of_a_network_has_processes_and_is_lost_with_it() {
 
 #[test]
 #[ignore = "slow"]
+fn after_a_split_the_new_owner_starts_only_when_the_former_one_has_released() {
+    let cluster = Cluster::start();
+    let start = |name: &str| {
+        let args = format!("n --name {name} --ttl 90s --pong-timeout 10s --handoff-timeout 90s");
+        let worker = Scripted::start(&cluster, &args);
+        until_blocking("the registration", || {
+            cluster.json(&["worker", "list"]).iter().any(|it| it["name"] == name)
+        });
+        worker
+    };
+    let former = start("v");
+    let file = cluster.dir().join("n.toml");
+    std::fs::write(&file, NETWORK).unwrap();
+    operate(&cluster, &format!("network apply {} --name=n --partitions=1", file.display()));
+    former.receives("gained");
+    let next = start("w");
+
+    operate(&cluster, "partition split n/0");
+    let lost = std::iter::repeat_with(|| former.next()).find(|it| it["type"] == "lost").unwrap();
+    until_blocking("the grant", || {
+        cluster.json(&["partition", "list"]).iter().any(|it| it["owner"] == "w")
+    });
+    // An early `gained` would come before the error.
+    next.ping();
+    next.send(b"marker");
+    next.receives("error");
+
+    former.reply("released", lost.clone());
+    assert_eq!(next.receives("gained")["processes"], lost["processes"]);
+}
+
+#[test]
+#[ignore = "slow"]
 fn malformed_lines_get_errors_and_change_nothing() {
     let cluster = Cluster::start();
     let a = copy(&cluster, "a", "");

@@ -22,6 +22,7 @@ mod level_9;
 mod links;
 mod policy;
 mod pools;
+mod protection;
 mod provisional;
 mod quota;
 mod replicas;
@@ -470,6 +471,7 @@ fn stored_bytes_stay_the_same() {
     provisional::add(&mut golden);
     actions::add(&mut golden);
     gate::add(&mut golden);
+    protection::add(&mut golden);
     golden.add("event", &event());
     golden.add("summary", &summary());
     for setting @ SettingDefinition { name, min, max, since, .. } in SETTINGS {
