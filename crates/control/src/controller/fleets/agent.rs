@@ -28,6 +28,11 @@ const SURVIVED_MS: u64 = 3_000;
 #[derive(Debug, Clone, Default)]
 pub(super) struct Agent {
     pub(super) labels: BTreeMap<String, String>,
+    pub(super) capacity: Resources,
+    /// Whether it has state in memory. Then nothing kills it during a stop.
+    pub(super) keeps_state: bool,
+    /// How long a save takes.
+    pub(super) saves_ms: u64,
     /// How long it takes to warm up. `None`: it does not.
     pub(super) warms_ms: Option<u64>,
     /// How long it takes to load. `None`: it reports neither loads nor errors.
@@ -138,11 +143,14 @@ impl World {
             labels.extend(
                 agent.warms_ms.map(|_| (WARM_UP_LABEL.0.to_owned(), WARM_UP_LABEL.1.to_owned())),
             );
-            let abilities = Abilities::new(agent.loads_ms.is_some(), agent.follows_ms.is_some());
+            let capacity = agent.capacity.clone();
+            let mut abilities =
+                Abilities::new(agent.loads_ms.is_some(), agent.follows_ms.is_some());
+            abilities.keeps_state = agent.keeps_state;
             if abilities != Abilities::default() {
                 self.policy(PolicyCommand::Declare(session, abilities)).unwrap();
             }
-            let (address, capacity) = ("127.0.0.1:1".to_owned(), Resources::default());
+            let address = "127.0.0.1:1".to_owned();
             let worker = RegisterWorker { name, session, address, capacity, labels };
             self.apply(Command::RegisterWorker(worker));
         }

@@ -34,6 +34,8 @@ pub(super) struct Run {
     pub(super) stop: Option<(u64, Option<u64>)>,
     /// When it has caught up with each partition, as the standby since an epoch.
     pub(super) following: BTreeMap<(PartitionId, Epoch), u64>,
+    /// When the request ends that runs in each partition.
+    requests: BTreeMap<PartitionId, u64>,
     holder: Rc<RefCell<DetachedHolder>>,
     /// The holder's time at `started_ms`.
     origin: Instant,
@@ -44,6 +46,7 @@ pub(super) struct Run {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Holding {
     pub(super) is_served: bool,
+    accepts_requests: bool,
     pub(super) granted_ms: u64,
 }
 
@@ -51,6 +54,7 @@ impl Run {
     pub(super) fn new(worker: &Name, session: SessionId, agent: &Agent, now_ms: u64) -> Self {
         let options = HolderOptions {
             reports_loads: agent.loads_ms.is_some(),
+            keeps_state: agent.keeps_state,
             stop_warm_up: agent.warms_ms.map(Duration::from_millis),
             ..HolderOptions::default()
         };
@@ -60,6 +64,7 @@ impl Run {
             held: BTreeMap::new(),
             stop: None,
             following: BTreeMap::new(),
+            requests: BTreeMap::new(),
             holder: Rc::new(DetachedHolder::new(worker.clone(), session, &options).into()),
             origin: Instant::now(),
             open: BTreeMap::new(),
@@ -71,6 +76,19 @@ impl Run {
         self.holder.borrow_mut().stop(Duration::from_millis(STOP_MS), self.now(now_ms));
     }
 
+    /// Starts a request in each partition that accepts one.
+    pub(super) fn begin_requests(&mut self, until_ms: u64) {
+        for (id, holding) in &self.held {
+            if holding.accepts_requests {
+                self.requests.insert(id.clone(), until_ms);
+            }
+        }
+    }
+
+    pub(super) fn is_busy(&self, id: &PartitionId, now_ms: u64) -> bool {
+        self.requests.get(id).is_some_and(|until_ms| now_ms < *until_ms)
+    }
+
     fn now(&self, now_ms: u64) -> Instant {
         self.origin + Duration::from_millis(now_ms - self.started_ms)
     }
@@ -79,9 +97,11 @@ impl Run {
         let now = self.now(now_ms);
         while let Some(directive) = self.holder.borrow_mut().directive(now) {
             let id = match &directive {
-                Directive::Own(it, ..) => {
-                    let granted = Holding { is_served: false, granted_ms: now_ms };
-                    self.held.entry(it.id().clone()).or_insert(granted);
+                Directive::Own(it, _, step) => {
+                    let granted =
+                        Holding { is_served: false, accepts_requests: false, granted_ms: now_ms };
+                    let holding = self.held.entry(it.id().clone()).or_insert(granted);
+                    holding.accepts_requests = *step == Step::Resume;
                     it.id().clone()
                 }
                 Directive::Prepare(it) => it.id().clone(),
@@ -156,7 +176,8 @@ impl World {
         let has_stopped = |(name, agent): (&Name, &Agent)| {
             let run = agent.run.as_ref()?;
             let (until_ms, down_ms) = run.stop?;
-            let is_over = run.holder.borrow().lifecycle.is_finished() || until_ms <= self.now_ms;
+            let is_killed = !agent.keeps_state && until_ms <= self.now_ms;
+            let is_over = run.holder.borrow().lifecycle.is_finished() || is_killed;
             is_over.then(|| (name.clone(), down_ms))
         };
         for (worker, down_ms) in self.agents.iter().filter_map(has_stopped).collect::<Vec<_>>() {
@@ -177,6 +198,7 @@ impl World {
         run.open.retain(|id, (directive, began_ms)| {
             let lifecycle = &mut run.holder.borrow_mut().lifecycle;
             let is_unloadable = reports && (agent.cannot_load || self.unloadable.contains(id));
+            let is_busy = run.requests.get(id).is_some_and(|until_ms| now_ms < *until_ms);
             match (&**directive, work) {
                 (Directive::Prepare(it), _) => match (following(it), work) {
                     (Some(_), Work::Follow) if agent.cannot_load => {
@@ -211,15 +233,26 @@ impl World {
                         lifecycle.failed(id, *epoch, LOAD_ERROR, now);
                     } else {
                         holding.is_served = true;
+                        holding.accepts_requests = true;
                         self.oracle.served(id);
                         lifecycle.loaded(id, *epoch, now);
                     }
                 }
                 (Directive::Own(_, epoch, step), Work::Move) if !agent.hangs => match step {
+                    Step::Quiesce if is_busy => return true,
                     Step::Quiesce => lifecycle.quiesced(id, *epoch, now),
                     Step::Save { .. } if reports && agent.cannot_save => {
                         lifecycle.failed(id, *epoch, SAVE_ERROR, now)
                     }
+                    Step::Save { is_forced: false } if is_busy => {
+                        lifecycle.failed(id, *epoch, SAVE_ERROR, now)
+                    }
+                    Step::Save { .. }
+                        if now_ms < *began_ms.get_or_insert(now_ms) + agent.saves_ms =>
+                    {
+                        return true;
+                    }
+                    Step::GiveUp => lifecycle.failed(id, *epoch, SAVE_ERROR, now),
                     Step::Resume => {}
                     _ => assert!(lifecycle.stopped(id, *epoch, now)),
                 },

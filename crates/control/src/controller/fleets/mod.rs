@@ -7,6 +7,7 @@ mod gate;
 mod host;
 mod kills;
 mod links;
+mod operators;
 mod oracle;
 mod policies;
 mod replicas;
@@ -103,9 +104,7 @@ impl Story {
             }
             5 => world.report(|_| random.of(&[10_000, 50_000, 300_000, 900_000])),
             6 => world.change_leader(),
-            7 if world.oracle.cordoned.insert(worker.clone()) => {
-                drop(world.policy(PolicyCommand::Cordon(worker)).unwrap())
-            }
+            7 if !world.oracle.cordoned.contains(&worker) => world.cordon(&worker),
             8 if world
                 .policy(PolicyCommand::Pin(vec![id.clone()], Some(worker.clone())))
                 .is_ok() =>
@@ -118,8 +117,9 @@ impl Story {
                     moves: vec![(id.clone(), None)],
                     basis: Basis::default(),
                 };
-                world.apply(moved);
-                pins.remove(&id);
+                if world.try_apply(moved.into()).is_ok() {
+                    pins.remove(&id);
+                }
             }
             11 => drop(world.policy(PolicyCommand::Resume(vec![id])).unwrap()),
             12 => world.announce_stop(&worker, Some(random.of(&[1_000, 60_000]))),

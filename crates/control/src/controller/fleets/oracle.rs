@@ -10,11 +10,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
-    Command, Epoch, Event, Guard, Name, OwnerState, Partition, PartitionId, PartitionState, Reason,
-    RecordValue as _, Replicas, Revision, SessionId, Stamp, State, Transaction, WorkerState, apply,
+    Command, Epoch, Event, Guard, Key, Name, OwnerState, Partition, PartitionId, PartitionState,
+    Reason, RecordValue as _, Replicas, Revision, SessionId, Stamp, State, Transaction, Worker,
+    WorkerState, apply,
     dataflow::definition::{OwnershipOptions, Spread},
+    fixtures,
     internal::{
-        is_evicted,
+        is_evicted, owned_by,
         policy::{PolicyCommand, is_served, serves},
         replicas::{of_partition, standbys_of},
         status,
@@ -24,6 +26,7 @@ use quorate_plan::internal::describe_holds;
 
 use super::{
     agent::{Agent, LOAD_ERROR, SAVE_ERROR},
+    operators::{SLOTS, has_room},
     world::{TICK_MS, TTL_MS},
 };
 
@@ -140,11 +143,17 @@ impl Oracle {
 
     fn granted(&mut self, state: &State, id: &PartitionId, partition: &Partition) {
         let (worker, epoch) = (&partition.owner.as_ref().unwrap().worker, partition.epoch.unwrap());
-        assert!(!self.cordoned.contains(worker), "{id} was granted to the cordoned {worker}");
+        // A drained worker takes back what it has released, if the room on the others has gone since.
+        let is_returned = self.last.get(id).is_some_and(|(_, last)| last == worker)
+            && !self.has_taker(state, id, partition);
+        assert!(
+            is_returned || !self.cordoned.contains(worker),
+            "{id} was granted to the cordoned {worker}"
+        );
         // Who else may get one with standbys is checked in `replicas`.
         let has_standbys = self.options.get(&id.network).is_some_and(|it| it.standbys > 0);
         assert!(
-            has_standbys || self.may_own(state, (id, partition), worker),
+            has_standbys || is_returned || self.may_own(state, (id, partition), worker),
             "{id} may not be on {worker}"
         );
         let session = partition.owner.as_ref().unwrap().session;
@@ -161,6 +170,16 @@ impl Oracle {
         let fenced = Command::Transaction(Transaction { guards, ..Transaction::default() });
         let result = apply(&mut state.clone(), Stamp::at(0), &fenced).outcome.result;
         assert_eq!(result.map_err(|it| it.reason), Err(Reason::StaleEpoch), "22: {id}");
+    }
+
+    /// Returns whether a worker other than the owner could take a partition now.
+    fn has_taker(&self, state: &State, id: &PartitionId, partition: &Partition) -> bool {
+        let owner = partition.owner.as_ref().map(|owner| &owner.worker);
+        state.all::<Worker>().any(|(name, _)| {
+            Some(&name) != owner
+                && self.may_own(state, (id, partition), &name)
+                && has_room(state, id, &name)
+        })
     }
 
     fn may_own(
@@ -182,7 +201,10 @@ impl Oracle {
             })
         };
         let worker = state.worker(name).unwrap();
+        let capacity = worker.capacity.get(&fixtures::name(SLOTS));
+        let others = || owned_by(state, name).filter(|(key, ..)| **key != Key::partition(id));
         worker.state == WorkerState::Active
+            && (capacity == 0 || (others().count() as u64) < capacity)
             && serves(state, worker, &id.network)
             && (partition.apart.is_empty() || !state.all_in::<Partition>(&id.network).any(excludes))
     }
@@ -302,8 +324,8 @@ impl Oracle {
         }
     }
 
-    /// Returns whether a move would now take a copy that is needed: no standby is ready for it, or a member of its group is
-    /// not served or has only just been granted.
+    /// Returns whether a move would now take a copy that is needed: no standby is ready for it, a member of its group is
+    /// not served or has only just been granted, or no other worker has room.
     fn must_wait(
         &self,
         state: &State,
@@ -324,6 +346,7 @@ impl Oracle {
             .any(|it| it.is_ready && Some(&it.worker) == partition.target.as_ref());
         self.options.get(&id.network).is_some_and(|it| it.standbys > 0 && !is_ready)
             || state.all_in::<Partition>(&id.network).any(is_unsettled)
+            || !self.has_taker(state, id, partition)
     }
 
     fn is_late(&self, wait: Wait, bound_ms: u64, now_ms: u64) -> bool {

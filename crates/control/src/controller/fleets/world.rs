@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
     Command, Key, Level, Load, LoadId, Name, Origin, Partition, PartitionId, Rejection, Reply,
-    Request, SessionId, Stamp, State, Term, apply_request,
+    Request, Resources, SessionId, Stamp, State, Term, apply_request,
     dataflow::definition::{NetworkOptions, OwnershipOptions},
     fixtures::{chain, empty_state, name},
     internal::{define_network, policy::PolicyCommand},
@@ -12,7 +12,7 @@ use quorate_core::{
 use quorate_plan::Strategies;
 use quorate_replica::config::default_settings_command;
 
-use super::{agent::Agent, host::Work, oracle::Oracle, replicas};
+use super::{agent::Agent, host::Work, operators::Rules, oracle::Oracle, replicas};
 use crate::{
     activity::HoldReason,
     controller::{
@@ -51,6 +51,10 @@ pub(super) struct World {
     /// Whether every event is checked against the guarantees of standbys, groups and resizes.
     pub(super) checks_copies: bool,
     pub(super) oracle: Oracle,
+    /// Set if all workers are healthy, so that the stricter rules of `operators` hold.
+    pub(super) rules: Option<Rules>,
+    /// What each partition of the next network needs.
+    pub(super) needs: Resources,
     /// What the balancer's last pass reported.
     pub(super) held: Option<HoldReason>,
     /// When the sessions of dead processes expire.
@@ -81,6 +85,8 @@ impl World {
             deaths: 0,
             checks_copies: false,
             oracle: Oracle::default(),
+            rules: None,
+            needs: Resources::default(),
             held: None,
             expiring: BTreeMap::new(),
             delays_admission: false,
@@ -93,7 +99,7 @@ impl World {
         world
     }
 
-    /// Applies a network without connections or needs. Each `replicas` partitions in a row are an anti-affinity group.
+    /// Applies a network without connections. Each `replicas` partitions in a row are an anti-affinity group.
     pub(super) fn define(
         &mut self,
         network: &str,
@@ -108,6 +114,9 @@ impl World {
         {
             process.anti_affinity = Some(name(&format!("g{}", at / replicas)));
         }
+        for process in &mut command.spec.processes {
+            process.needs = self.needs.clone();
+        }
         command.basis = self.state.get(&Key::network(&name(network))).map(|it| it.modified);
         self.oracle.options.insert(name(network), ownership.clone());
         options.ownership = ownership;
@@ -119,10 +128,12 @@ impl World {
     }
 
     pub(super) fn try_apply(&mut self, request: Request) -> Result<Reply, Rejection> {
+        self.check_no_loss(&request.command);
         let before = self.checks_copies.then(|| self.state.clone());
         let applied =
             apply_request(&mut self.state, Stamp { time_ms: self.now_ms, term: Term(1) }, &request);
         if let Some(event) = &applied.event {
+            self.check_rules(&request.command, event);
             self.oracle.read(&self.state, &request.command, event);
             before.iter().for_each(|it| replicas::check_event(self, it, &request.command, event));
             self.deliver(event);
