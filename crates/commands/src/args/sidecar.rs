@@ -42,9 +42,10 @@ pub(crate) struct Sidecar {
     /// Timeout for the program's `started`
     #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = values::duration)]
     pub(crate) start_timeout: Duration,
-    /// Timeout for the program's `released`, and for its exit
-    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = values::duration)]
-    pub(crate) handoff_timeout: Duration,
+    /// Timeout for the program's `released`, and for its exit [default: 10s, but a save may take as long as the program answers
+    /// pings]
+    #[arg(long, value_name = "DURATION", value_parser = values::duration)]
+    pub(crate) handoff_timeout: Option<Duration>,
     /// Timeout for the program's `serving`, after which the partition is given back [default: none]
     #[arg(long, value_name = "DURATION", value_parser = values::duration)]
     pub(crate) load_timeout: Option<Duration>,
@@ -66,6 +67,13 @@ pub(crate) struct Sidecar {
     /// What is logged
     #[command(flatten)]
     pub(crate) logging: Logging,
+}
+
+impl Sidecar {
+    /// Returns the timeout of each step of a handoff. It limits a save only if the user has set it.
+    pub(crate) fn step_timeout(&self) -> Duration {
+        self.handoff_timeout.unwrap_or(Duration::from_secs(10))
+    }
 }
 
 const EXAMPLES: &str = r#"The program reads one JSON object per line on standard input, replies on standard output, and logs
@@ -90,7 +98,7 @@ to standard error. It must flush each reply. By the "type" of the line:
 
 With "reports":true in started, it replies to each gained with serving or failed. With "links":true,
 it gets dial and hang_up. With "keeps_state":true, it gets overdue, suspended and resumed, and keeps
-its state through slow saves and outages of the cluster. It may also send:
+its state through outages of the cluster. It may also send:
 
   {"type":"serving","partition":"carts/7","epoch":"0.74"}
   {"type":"failed","partition":"carts/7","epoch":"0.74","error":"disk full"}

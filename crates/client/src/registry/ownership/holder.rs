@@ -63,6 +63,8 @@ pub struct HolderOptions {
     /// How long its stop waits for work, saves and the cluster, before it discards what then misses the handoff timeout. `None`
     /// waits for as long as a save can succeed.
     pub force_stop_after: Option<Duration>,
+    /// Whether a save in progress is never stopped by force, because the caller detects a hung host in another way.
+    pub awaits_saves: bool,
     /// How long a load may take.
     pub load_timeout: Option<Duration>,
     /// How long each step of a handoff may take.
@@ -84,6 +86,7 @@ impl Default for HolderOptions {
             expects_standbys: false,
             keeps_state: false,
             awaits_work: false,
+            awaits_saves: false,
             force_stop_after: Some(Duration::ZERO),
             load_timeout: None,
             handoff_timeout: Duration::from_secs(10),

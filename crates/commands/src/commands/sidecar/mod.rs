@@ -216,7 +216,7 @@ impl Sidecar<'_> {
                 End::HandedOff => {}
             }
             tokio::select! {
-                ended = program.terminate(args.handoff_timeout) => {
+                ended = program.terminate(args.step_timeout()) => {
                     ended?;
                     loss.map_or(Ok(ExitCode::SUCCESS), |it| Err(Failure::rejected(it).into()))
                 }
@@ -236,7 +236,7 @@ impl Sidecar<'_> {
                 .reconcile(&mut self.program, self.former_owners.as_ref())
                 .map_err(|(id, epoch)| {
                     let reply = format!("`released` for {id} in epoch {epoch}");
-                    overdue(&reply, self.args.handoff_timeout, "--handoff-timeout")
+                    overdue(&reply, self.args.step_timeout(), "--handoff-timeout")
                 })?,
             None => self.program.extend(idle_deadline(self.args.ttl)),
         }
@@ -317,7 +317,10 @@ impl Sidecar<'_> {
                     expects_standbys: args.standbys > Some(0),
                     keeps_state: keeps_state.unwrap_or(false),
                     load_timeout: args.load_timeout,
-                    handoff_timeout: args.handoff_timeout,
+                    handoff_timeout: args.step_timeout(),
+                    // The pings detect a program that hangs.
+                    awaits_saves: args.handoff_timeout.is_none(),
+                    force_stop_after: args.handoff_timeout.map(|_| Duration::ZERO),
                     lock: self.lock.clone(),
                     ..HolderOptions::default()
                 };

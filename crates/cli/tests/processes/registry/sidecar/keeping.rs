@@ -66,9 +66,9 @@ fn a_program_that_was_cut_off_keeps_its_state_under_a_new_epoch() {
 
 #[test]
 #[ignore = "slow"]
-fn an_overdue_save_cancels_a_move_and_loses_state_only_in_a_stop() {
+fn with_a_handoff_timeout_an_overdue_save_cancels_a_move_and_loses_state_only_in_a_stop() {
     let cluster = Cluster::start();
-    let (mut owner, gained) = keeper(&cluster, "");
+    let (mut owner, gained) = keeper(&cluster, "--handoff-timeout 10s");
     owner.reply("serving", gained.clone());
     let _other = copy(&cluster, "b", "");
     operate(&cluster, "partition move s/0 --to s.b");

@@ -217,3 +217,37 @@ proptest! {
         prop_assert!(model.lifecycle.is_finished());
     }
 }
+
+#[test]
+fn a_host_that_awaits_its_saves_is_never_stopped_by_force_during_one() {
+    for (keeps_state, is_stop) in [(false, false), (false, true), (true, false), (true, true)] {
+        let mut lifecycle = Lifecycle::new(&HolderOptions {
+            keeps_state,
+            awaits_saves: true,
+            force_stop_after: None,
+            ..HolderOptions::default()
+        });
+        let held = partition(1);
+        let mut now = Instant::now();
+        lifecycle.apply(OwnershipEvent::Assigned(held.clone()), now);
+        if is_stop {
+            lifecycle.exit(now);
+            lifecycle.begin_stop();
+            lifecycle.announced(true, None, now);
+        } else {
+            lifecycle.apply(OwnershipEvent::ReleaseRequested(held.clone()), now);
+        }
+        lifecycle.quiesced(held.id(), held.epoch(), now);
+
+        for _ in 0..600 {
+            now += Duration::from_secs(1);
+            lifecycle.tick(now);
+        }
+        let is_force = |directive: &Directive| {
+            matches!(directive, Directive::Own(_, _, Step::Discard(_) | Step::Overdue(_)))
+        };
+        assert!(!lifecycle.directives.iter().any(is_force), "{:?}", lifecycle.directives);
+        assert!(lifecycle.stopped(held.id(), held.epoch(), now));
+        assert!(matches!(lifecycle.notices.last(), Some(Notice::Release(_))));
+    }
+}

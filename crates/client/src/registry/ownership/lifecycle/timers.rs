@@ -6,7 +6,7 @@
 //! | the work in flight | the save fails | the save fails, and is retried | saved anyway |
 //! | a save | it fails | it is reported, and goes on | discarded |
 //!
-//! A host that does not keep state cannot give up a save, and is stopped by force instead.
+//! A host that does not keep state cannot give up a save, and is stopped by force instead, unless it `awaits_saves`.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -168,6 +168,11 @@ impl Lifecycle {
             }
             Phase::Saving if may_give_up && !entry.is_given_up => {
                 self.direct(id, Phase::Saving, Step::GiveUp, Some(now));
+            }
+            Phase::Saving if self.awaits_saves && entry.retry_at.is_none() => {
+                log::warn!(partition = %id, "the handoff is waiting for a slow save");
+                entry.since = Some(now);
+                self.wake(now + self.handoff_timeout);
             }
             Phase::Saving => {
                 if self.keeps_state || entry.error.is_some() && !self.awaits_work {
