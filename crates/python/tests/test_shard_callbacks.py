@@ -1,8 +1,11 @@
 """Callbacks that hang or fail, finalizers that block, and requests for two keys cost no state."""
 
 import asyncio
+import signal
 import threading
 
+import pytest
+from test_hosts import PATCH
 from test_shards import until
 from test_worker import PATIENCE_S, eventually
 
@@ -183,3 +186,85 @@ def test_a_save_stops_when_the_lease_runs_out_and_is_repeated_after_the_suspensi
 
     with cluster(1) as own:
         asyncio.run(asyncio.wait_for(work(own), 180))
+
+
+def test_a_default_save_holds_requests_and_the_task(run):
+    async def work(client):
+        began, may_end, ticks = asyncio.Event(), asyncio.Event(), []
+
+        async def task(shard, _):
+            while not await shard.leaving(0.01):
+                ticks.append(shard.number)
+
+        async def save(shard, _):
+            # Of five shards, this one is the first to be saved.
+            if shard.number == 4:
+                began.set()
+                await may_end.wait()
+
+        async def request(shards):
+            async with shards.router.guard(4) as route:
+                return route.shard.number
+
+        async with client.shards("default", 5, address="a:1").with_state(nothing, save, task=task) as shards:
+            await began.wait()
+            ticks.clear()
+            waiting = asyncio.create_task(request(shards))
+            await asyncio.sleep(0.3)
+            was_held = 4 not in ticks and not waiting.done()
+            may_end.set()
+            assert was_held and await waiting == 4
+            await until(lambda: 4 in ticks)
+
+    run(work)
+
+
+TERMINATED_ASYNC = """
+import asyncio, quorate
+
+async def load(*_):
+    return []
+
+async def save(shard, state):
+    await shard.put("terminated", " ".join(state))
+
+async def main():
+    async with quorate.Client().shards("terminated", 1, address="a:1").with_state(load, save, periodic_saves=False) as shards:
+        async with shards.router.route("key") as route:
+            print("serving")
+            await route.shard.leaving()
+            route.state.append("last")
+        await asyncio.sleep(600)
+
+asyncio.run(main())
+"""
+TERMINATED_SYNC = """
+import time, quorate.sync
+
+def save(shard, state):
+    shard.put("terminated", " ".join(state))
+
+copy = quorate.sync.Client().shards("terminated", 1, address="a:1")
+with copy.with_state(lambda *_: [], save, periodic_saves=False) as shards:
+    with shards.router.route("key") as route:
+        print("serving")
+        route.shard.leaving()
+        route.state.append("last")
+    time.sleep(600)
+"""
+
+
+@pytest.mark.parametrize("source", [TERMINATED_ASYNC, TERMINATED_SYNC, PATCH + TERMINATED_SYNC], ids=["loop", "sync", "green"])
+def test_an_unhandled_sigterm_saves_and_then_ends_the_program(programs, client, source):
+    program = programs.python(source).says("serving")
+    program.process.terminate()
+    program.result(-signal.SIGTERM)
+    assert client.get("terminated").text == "last"
+
+
+def test_sigterm_is_left_to_the_program_and_restored(client):
+    for handler in (lambda *_: None, signal.SIG_DFL):
+        signal.signal(signal.SIGTERM, handler)
+        with client.shards("handled", 1, address="a:1").with_state(lambda *_: 0, lambda *_: None):
+            assert (signal.getsignal(signal.SIGTERM) is handler) == callable(handler)
+        assert signal.getsignal(signal.SIGTERM) is handler

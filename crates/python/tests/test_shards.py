@@ -287,7 +287,11 @@ def test_state_is_preloaded_saved_and_loaded_by_the_next_owner(run):
     run(work)
 
 
-def test_a_failed_save_is_raised(client):
-    shards = client.shards("unsaved", 1, address="a:1", handoff_timeout=0.5).with_state(lambda *_: 0, lambda _, it: 1 / it)
+@pytest.mark.parametrize(
+    ("force_stop_after", "save"), [(0.5, lambda _, it: 1 / it), (None, lambda shard, _: shard.put("large", "x" * 1_100_000))]
+)
+def test_a_save_that_fails_in_a_forced_stop_or_is_refused_is_raised(client, force_stop_after, save):
+    copy = client.shards("unsaved", 1, address="a:1", handoff_timeout=0.5, force_stop_after=force_stop_after)
+    shards = copy.with_state(lambda *_: 0, save)
     with pytest.raises(quorate.Unavailable, match=r"shards \[0\] of unsaved is lost"), shards:
         eventually("it is loaded", shards.owned)

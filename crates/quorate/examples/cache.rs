@@ -107,7 +107,7 @@ async fn main() -> Result<(), JobError> {
     let client = Client::connect([cluster])?;
     let (set, own) = (client.shards("cache", 16), client.clone());
     let set = set.with_state(move |it, warm| load(own.clone(), it, warm), async |_, _| Ok(()));
-    let set = set.standbys(1, move |it| follow(client.clone(), it));
+    let set = set.without_periodic_saves().standbys(1, move |it| follow(client.clone(), it));
     let shards = set.serve_at(http).await?;
     let app = axum::Router::new().route("/{name}", axum::routing::get(handle).put(handle));
     tokio::spawn(axum::serve(listener, app.with_state(shards.clone())).into_future());

@@ -1,7 +1,8 @@
 //! Measures an embedded, sharded service with default settings: `cargo bench -p quorate`.
 //!
 //! Each figure is the median of three rounds. Every round checks its answers, and that no shard has two
-//! owners. With `-- store`, it measures only reads and writes, and with `-- copies`, 5 and 50 copies.
+//! owners. With `-- store`, it measures only reads and writes, with `-- copies`, 5 and 50 copies, and with `-- saves`,
+//! what the default periodic saves cost.
 
 #![expect(clippy::print_stdout, reason = "a benchmark prints its figures")]
 
@@ -10,6 +11,7 @@ mod fleet;
 mod load;
 mod owner;
 mod reads;
+mod saves;
 mod scale;
 
 use anyhow::Result;
@@ -28,6 +30,9 @@ async fn main() -> Result<()> {
     }
     if arguments.iter().any(|argument| argument == "store") {
         return load::report(reads::measure).await;
+    }
+    if arguments.iter().any(|argument| argument == "saves") {
+        return load::report(saves::measure).await;
     }
     if arguments.iter().any(|argument| argument == "copies") {
         return load::report(scale::measure).await;

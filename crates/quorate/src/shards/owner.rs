@@ -286,7 +286,8 @@ impl<'a> Term<'a> {
                     if holder.session().is_none() && Successor::seen_by(&clients.control).is_some() {
                         return;
                     }
-                    if is_denied && is_stopped {
+                    // Nor can it get its shards back once a successor has taken its name.
+                    if is_stopped && (is_denied || error.reason() == Some(Reason::AlreadyExists)) {
                         holder.insist();
                     }
                     if log.is_due() {

@@ -3,9 +3,12 @@
 use std::time::Duration;
 
 use futures::{FutureExt as _, future::join_all};
-use quorate::{Client, Node, ShardSet, StatefulShards, store::SessionOptions};
+use quorate::{
+    Client, Node, ShardSet, StatefulShards,
+    store::{SessionOptions, entries},
+};
 use quorate_testkit::internal::{DEADLINE, soon, until};
-use tokio::time::sleep;
+use tokio::{runtime::Builder, time::sleep};
 
 use crate::{
     common::{even, local, serve},
@@ -184,5 +187,31 @@ async fn restart_after_a_crash(options: fn(ShardSet) -> ShardSet) {
         let nodes = rig.start().await;
         let new = soon("the takeover", lasting(&nodes[0])).await;
         assert!(local(&new.router(), "k").await.epoch() > shard.epoch());
+    }
+}
+
+/// The saves of a runtime with one thread cannot run there, since the drop blocks it.
+#[test]
+#[ignore = "slow"]
+fn dropping_a_node_saves_its_shards_on_either_kind_of_runtime() {
+    let rig = Rig::new(1);
+    for mut builder in [Builder::new_current_thread(), Builder::new_multi_thread()] {
+        builder.enable_all().build().unwrap().block_on(async {
+            let node = rig.builder(0).start().await.unwrap();
+            let set = node.client().shards("s", 16).with_state(
+                async |_, _| Ok(()),
+                async |shard, _| {
+                    Ok(shard.put(format!("saved/{}", shard.number()), "1").await.map(drop)?)
+                },
+            );
+            let shards = set.serve_at("a").await.unwrap();
+            until("all are loaded", async || shards.owned().len() == 16).await;
+            drop(node);
+            shards.stop().await.unwrap();
+
+            let node = rig.builder(0).start().await.unwrap();
+            assert_eq!(node.client().values::<u8>("saved/").list().await.unwrap().len(), 16);
+            node.client().delete(entries("saved/")).await.unwrap();
+        });
     }
 }

@@ -81,7 +81,10 @@ impl Copy {
     /// Returns whether a request for this shard would reach its state.
     pub(crate) fn routes(&self, number: u32) -> bool {
         self.program.is_alive()
-            && self.shards.get().is_some_and(|it| it.router().guard(number).is_some())
+            && self
+                .shards
+                .get()
+                .is_some_and(|it| it.owned().iter().any(|shard| shard.number() == number))
     }
 
     /// Returns whether a request for this shard would be counted.
@@ -140,6 +143,9 @@ impl Copy {
         }
         if self.world.has(Feature::RestartGrace) {
             set = set.restart_grace(15 * SECOND);
+        }
+        if self.world.forces_stops() {
+            set = set.force_stop_after(30 * SECOND);
         }
         let [loader, saver, preloader, follower, worker] = [(); 5].map(|()| self.clone());
         let mut set = set.with_state(

@@ -106,7 +106,9 @@ impl Operator {
     pub(crate) fn stop(&mut self, copy: &Copy) {
         self.dismiss(copy);
         let mut oracle = self.world.oracle.lock();
-        oracle.runs[copy.run].stopped_at = Some(oracle.now());
+        if self.world.forces_stops() {
+            oracle.runs[copy.run].forced_stop_at = Some(oracle.now());
+        }
         copy.stop.cancel();
     }
 

@@ -34,7 +34,8 @@ pub(crate) struct Verdict {
 #[derive(Debug, Default)]
 pub(crate) struct Run {
     pub(crate) is_killed: bool,
-    pub(crate) stopped_at: Option<Duration>,
+    /// When it began a stop with a time limit. Any other stop must lose nothing.
+    pub(crate) forced_stop_at: Option<Duration>,
     /// When it was evicted, or cut off from a working cluster.
     pub(crate) cut_off_at: Vec<Duration>,
     /// The losses that the library has reported: the shard, the time and the cause.
@@ -247,7 +248,8 @@ impl Oracle {
         if run.cut_off_at.iter().any(|at| *at <= lost_at && memory.loaded_at < *at + TTL) {
             return true;
         }
-        let Some(insisted_at) = run.stopped_at.into_iter().chain(memory.given_back_at).min() else {
+        let Some(insisted_at) = run.forced_stop_at.into_iter().chain(memory.given_back_at).min()
+        else {
             return false;
         };
         let hinders = |it: &BadCall| {

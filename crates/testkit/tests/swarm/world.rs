@@ -123,6 +123,11 @@ impl World {
         }
     }
 
+    /// Only force ends a stop that waits for code that never returns.
+    pub(crate) fn forces_stops(&self) -> bool {
+        self.plan.faults.contains(&Fault::NeverReturns)
+    }
+
     pub(crate) fn has(&self, feature: Feature) -> bool {
         self.plan.features.contains(&feature)
     }

@@ -33,7 +33,7 @@ async fn a_task_hears_of_the_handoff_at_once_and_ends_before_the_save() {
             Ok(shard.put("saved", state.load(SeqCst).to_string()).await.map(drop)?)
         },
     );
-    let set = set.with_task(|shard, state| async move {
+    let set = set.without_periodic_saves().with_task(|shard, state| async move {
         shard.leaving().await;
         sleep(SECOND).await;
         state.store(7, SeqCst);

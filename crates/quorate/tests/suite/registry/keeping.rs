@@ -28,7 +28,7 @@ use crate::{HANDOFF_TIMEOUT, common::local, connect};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-async fn error_of(cluster: &SimCluster, id: &str) -> String {
+pub(super) async fn error_of(cluster: &SimCluster, id: &str) -> String {
     let key = Key::of::<PartitionStatus>(&partition(id));
     let found = connect(cluster).get(&key).await.unwrap().value.unwrap();
     PartitionStatus::of(&found.value).unwrap().error.clone()

@@ -74,12 +74,23 @@ async fn an_owner_resumes_and_a_handle_that_has_reported_its_end_stays_so() {
 }
 
 #[tokio::test(crate = "simulated")]
-async fn a_stop_during_an_outage_ends_and_reports_its_loss() {
+async fn a_stop_during_an_outage_waits_and_saves_unless_it_is_forced() {
     let mut cluster = SimCluster::serving(3).await;
-    let shards = counter(connect(&cluster)).await;
+    let patient = counter(connect(&cluster)).await;
+    let set = connect(&cluster).shards("forced", 1).force_stop_after(TTL);
+    let forced =
+        set.with_state(async |_, _| Ok(()), async |_, _| Ok(())).serve_at("a").await.unwrap();
+    patient.state(&local(&patient.router(), "k").await).1.store(2, SeqCst);
+    drop(local(&forced.router(), "k").await);
     begin_outage(&mut cluster).await;
-    let error = timeout(2 * TTL, shards.stop()).await.unwrap().unwrap_err();
+
+    let stop = tokio::spawn(async move { patient.stop().await });
+    let error = timeout(3 * TTL, forced.stop()).await.unwrap().unwrap_err();
     assert!(error.to_string().contains("no coordinator"), "{error}");
+    sleep(3 * TTL).await;
+    end_outage(&mut cluster).await;
+    soon("the stop", stop).await.unwrap().unwrap();
+    assert_eq!(connect(&cluster).get_blob("count").await.unwrap().unwrap()[0], 2);
 }
 
 #[tokio::test(crate = "simulated")]

@@ -129,9 +129,10 @@ async fn a_handoff_waits_for_requests_then_for_the_leaving_guard() {
 }
 
 #[tokio::test(crate = "simulated")]
-async fn a_guard_that_is_never_dropped_delays_a_handoff_only_until_the_timeout() {
+async fn a_guard_that_is_never_dropped_delays_a_forced_stop_only_until_the_timeout() {
     let cluster = SimCluster::serving(3).await;
-    let mut old = serve(&connect(&cluster), 1, 0).await;
+    let set = connect(&cluster).shards("carts", 1).force_stop_after(Duration::ZERO);
+    let mut old = set.serve_at("copy0:80").await.unwrap();
     gained(&mut old).await;
     let mut new = serve(&connect(&cluster), 1, 1).await;
     let stuck = local(&old.router(), "k").await;

@@ -10,7 +10,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use quorate::{Client, JobError, Shard, StatefulShardSet, StatefulShards};
+use quorate::{Client, JobError, Shard, ShardSet, StatefulShardSet, StatefulShards};
 use quorate_core::{
     Alert,
     fixtures::{name, partition},
@@ -44,6 +44,10 @@ impl Database {
     }
 
     fn set(self: &Arc<Self>, client: &Client, count: u32) -> StatefulShardSet<AtomicU32> {
+        self.keep(client.shards("s", count))
+    }
+
+    fn keep(self: &Arc<Self>, set: ShardSet) -> StatefulShardSet<AtomicU32> {
         let database = self.clone();
         let load = move |shard: Shard, _| {
             let row = database.rows.lock().get(&shard.number()).copied().unwrap_or(0);
@@ -57,7 +61,7 @@ impl Database {
             }
             std::future::ready(called)
         };
-        client.shards("s", count).resizable().with_state(load, save)
+        set.resizable().with_state(load, save)
     }
 
     fn sum(&self) -> u32 {
@@ -358,10 +362,11 @@ async fn periodic_saves_bound_what_a_crash_loses_and_their_failures_stop_no_shar
 }
 
 #[tokio::test(crate = "simulated")]
-async fn a_stop_that_cannot_save_raises_an_alert_for_ten_minutes() {
+async fn a_forced_stop_that_cannot_save_raises_an_alert_for_ten_minutes() {
     let cluster = SimCluster::serving(1).await;
     let database = Arc::new(Database::default());
-    let shards = database.set(&connect(&cluster), COUNT).serve_at("first").await.unwrap();
+    let set = connect(&cluster).shards("s", COUNT).force_stop_after(Duration::ZERO);
+    let shards = database.keep(set).serve_at("first").await.unwrap();
     even(&[&shards]).await;
     database.is_down.store(true, SeqCst);
     shards.stop().await.unwrap_err();

@@ -54,10 +54,10 @@ async fn loads_and_saves_run_concurrently_and_are_retried() {
 }
 
 #[tokio::test(crate = "simulated")]
-async fn a_failed_save_a_stuck_request_and_a_lost_ownership_are_reported_as_lost_state() {
+async fn a_forced_stop_and_a_lost_ownership_report_what_they_lose() {
     let cluster = SimCluster::serving(3).await;
     let start = async |name, can_save: bool| {
-        let set = connect(&cluster).shards(name, 1);
+        let set = connect(&cluster).shards(name, 1).force_stop_after(Duration::ZERO);
         let save = move |_, _| async move { can_save.then_some(()).ok_or("disk full".into()) };
         let shards =
             set.with_state(|_, _| async { Ok(()) }, save).serve_at("copy0:80").await.unwrap();
