@@ -12,8 +12,7 @@ use serde_path_to_error::Track;
 use tonic::Status;
 
 static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
-    let descriptors = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
-    DescriptorPool::decode(&descriptors[..]).expect("descriptors are made by the build")
+    DescriptorPool::decode(crate::DESCRIPTORS).expect("descriptors are made by the build")
 });
 
 /// Each HTTP path after the version, and its gRPC path.

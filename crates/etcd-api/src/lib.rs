@@ -18,6 +18,9 @@ pub use generated::{etcdserverpb, mvccpb, v3electionpb, v3lockpb};
 /// integers, and kube-apiserver requests watch progress from 3.5.13 on.
 pub const VERSION: &str = "3.5.24";
 
+/// The descriptors of all services, as an encoded `FileDescriptorSet`.
+pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
+
 #[expect(
     missing_docs,
     clippy::allow_attributes,

@@ -2,13 +2,16 @@
 //!
 //! Errors are translated last, so that the audit log and the metrics have their real causes.
 
-use std::{convert::Infallible, sync::Arc};
+use std::{
+    convert::Infallible,
+    sync::{Arc, LazyLock},
+};
 
 use axum::{Router, body::Body, extract::Request, response::Response};
 use http::{HeaderValue, header::AUTHORIZATION};
 use quorate_core::internal::etcd::Fault;
 use quorate_etcd_api::{
-    Error,
+    DESCRIPTORS, Error,
     etcdserverpb::{
         auth_server::AuthServer, cluster_server::ClusterServer, kv_server::KvServer,
         lease_server::LeaseServer, maintenance_server::MaintenanceServer,
@@ -21,7 +24,10 @@ use quorate_etcd_api::{
 };
 use quorate_grpc::service::{
     Context, SharedServices,
-    call::admission::{AUTHENTICATE, MEMBER_LIST_HINT},
+    call::{
+        admission::{AUTHENTICATE, MEMBER_LIST_HINT},
+        decoding::Schema,
+    },
 };
 use quorate_proto::{ErrorDetails, Reason, WriteOutcome};
 use quorate_replica::config::EtcdLimits;
@@ -33,6 +39,8 @@ use super::{Etcd, Shared};
 /// Maximum message size for a caller that is not authenticated yet.
 const AUTHENTICATE_BYTES_MAX: usize = 4 << 10;
 
+static SCHEMA: LazyLock<Schema> = LazyLock::new(|| Schema::new(DESCRIPTORS));
+
 /// Builds the router for the services, each wrapped in `layer`.
 pub fn router(
     context: &Context,
@@ -40,6 +48,7 @@ pub fn router(
     SharedServices { sessions, watches, audit, mut layer }: SharedServices,
 ) -> Router {
     layer.metrics = layer.metrics.with_methods(PATHS.map(|(_, path)| path));
+    layer.schema = &SCHEMA;
     let (reader, writer, context) =
         (sessions.reader.clone(), sessions.writer.clone(), context.clone());
     // Request memory is reserved only for messages within the general limit.

@@ -16,10 +16,7 @@ use quorate_grpc::{
     rpc::response_memory::ResponseMemory,
     service::{
         Context, OwnServices, WaitsFor,
-        call::{
-            call_slots::CallSlots,
-            connection_limit::{self, Budgets},
-        },
+        call::connection_limit::{self, Budgets},
         cluster::startup::{Served, Startup},
         forming_routes,
         keys::direct::DirectStore,
@@ -204,7 +201,8 @@ impl Servers {
             .accept_http1(self.etcd.is_some())
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .initial_stream_window_size(window)
-            .max_concurrent_streams(CallSlots::streams(self.config.limits.connection_streams_max))
+            // Every announced stream is served: a proxy fills a connection to this limit before it opens another.
+            .max_concurrent_streams(self.config.limits.connection_streams_max)
             .http2_max_pending_accept_reset_streams(Some(CANCELLED_MAX))
             .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL));
         let (startup, tasks) = (self.startup.clone(), self.service_tasks.clone());

@@ -22,11 +22,7 @@ use axum::{
 };
 use quorate_grpc::{
     http::charged,
-    metrics::HasShedding,
-    service::{
-        Context,
-        call::{connection_limit::ConnectionContext, request_size::network_bytes_max},
-    },
+    service::{Context, call::connection_limit::ConnectionContext},
 };
 use quorate_replica::{
     config::{self, Config},
@@ -56,9 +52,7 @@ impl Site {
 
     /// Starts passing calls to the gRPC services in `routes`.
     pub fn connect(&self, context: &Context, routes: Routes, vitals: Vitals) {
-        let bytes_max = network_bytes_max(&context.config.limits);
-        self.gateway
-            .get_or_init(|| Gateway::new(routes, vitals, bytes_max, context.metrics.shedding()));
+        self.gateway.get_or_init(|| Gateway::new(routes, vitals, context));
     }
 
     /// Adds etcd's JSON gateway to the routes of the client address.

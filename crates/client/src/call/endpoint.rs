@@ -33,7 +33,7 @@ use crate::{
 
 /// Watches may use one in this many streams of a connection that also carries calls and keep-alives.
 const SHARED_STREAMS_PER_WATCH: usize = 4;
-/// Likewise for a connection of watches only. A coordinator announces twice as many streams as it serves.
+/// Likewise for a connection of watches only. A coordinator of 0.6.0 announces twice as many streams as it serves.
 const OVERFLOW_STREAMS_PER_WATCH: usize = 2;
 
 /// With this many endpoints, a failover goes to another endpoint. They are most likely the coordinators' own addresses, where

@@ -34,10 +34,7 @@ use tower::Layer as _;
 use crate::{
     identity::PeerIdentity,
     rpc::response_memory::Outlet,
-    service::call::{
-        call_slots::CallSlots,
-        connection_limit::{Budgets, ConnectionContext, limit_unsent},
-    },
+    service::call::connection_limit::{Budgets, ConnectionContext, limit_unsent},
 };
 
 /// The minimum time between two warnings about too many connections.
@@ -95,7 +92,7 @@ pub(super) async fn serve(
         if accepted.is_refused {
             tasks.spawn(timeout(REFUSING_MAX, refuse(stream)));
         } else {
-            let other = other_side(peer_identity, calls_max, Outlet::new(&responses, &control));
+            let other = other_side(peer_identity, Outlet::new(&responses, &control));
             let protocols = protocols(calls_max);
             tasks.spawn(connection(stream, other, routes.clone(), protocols, shutdown.clone()));
         }
@@ -108,14 +105,8 @@ pub(super) async fn serve(
     tasks.wait().await;
 }
 
-fn other_side(
-    peer_identity: PeerIdentity,
-    calls_max: u32,
-    outlet: Arc<Outlet>,
-) -> ConnectionContext {
-    let calls = CallSlots::new(calls_max);
+fn other_side(peer_identity: PeerIdentity, outlet: Arc<Outlet>) -> ConnectionContext {
     ConnectionContext {
-        calls,
         outlet,
         is_refused: false,
         peer_identity,
@@ -125,15 +116,14 @@ fn other_side(
 }
 
 fn protocols(calls_max: u32) -> Builder<TokioExecutor> {
-    let streams = CallSlots::streams(calls_max);
     let mut builder = Builder::new(TokioExecutor::new());
     builder
         .http2()
         .timer(TokioTimer::new())
         .keep_alive_interval(KEEP_ALIVE_INTERVAL)
-        .max_concurrent_streams(streams)
+        .max_concurrent_streams(calls_max)
         // A browser cancels all requests of a page together. The default closes the connection after 20.
-        .max_pending_accept_reset_streams(usize::try_from(streams).ok());
+        .max_pending_accept_reset_streams(usize::try_from(calls_max).ok());
     builder
 }
 

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 /// Something that a call spends time on.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Stage {
-    /// A call slot, authentication, and the arrival of the request.
+    /// Authentication, and the arrival of the request.
     Receive,
     /// A read index, and this member catching up with it.
     Quorum,

@@ -31,8 +31,8 @@ use super::{
     access::{Access, quotas::Quotas, tokens::Tokens},
     allocations::{pools::Leases, resources::Pools},
     call::{
-        CallLayer, Called, admission::Admission, audit::Audit, dispatch::Dispatch,
-        pipeline::Pipelines, read::Reader, request_memory::RequestMemory,
+        CallLayer, Called, admission::Admission, audit::Audit, decoding::OWN_SCHEMA,
+        dispatch::Dispatch, pipeline::Pipelines, read::Reader, request_memory::RequestMemory,
         request_size::network_bytes_max, slow::SlowLog, write::Writer,
     },
     cluster::{Cluster, health, snapshot::Snapshots},
@@ -175,11 +175,21 @@ fn session_service(context: &Context, reader: Reader, writer: Writer) -> Session
 fn call_layer(context: &Context, audit: Audit, slow_request_ms: Option<u64>) -> CallLayer {
     let in_contact = context.coordinator.store().in_contact();
     let slow = SlowLog::new(slow_request_ms, context.metrics.callers.clone(), in_contact);
-    let memory = RequestMemory::new(&context.config.limits, &context.metrics.shedding);
+    let memory_bytes = context.config.node.memory_bytes;
+    let memory =
+        RequestMemory::new(&context.config.limits, memory_bytes, &context.metrics.shedding);
     let (coordinator, limits) = (context.coordinator.clone(), context.config.limits.clone());
     let (metrics, panics) = (context.metrics.rpc.clone(), coordinator.panics().clone());
     let admission = Some(Arc::new(Admission { coordinator, audit, limits: limits.clone() }));
-    CallLayer { metrics, panics, memory, admission, limits: Arc::new(limits), slow: Arc::new(slow) }
+    CallLayer {
+        metrics,
+        schema: &OWN_SCHEMA,
+        panics,
+        memory,
+        admission,
+        limits: Arc::new(limits),
+        slow: Arc::new(slow),
+    }
 }
 
 /// Returns routes that reject etcd's clients with an error saying that the API is disabled.

@@ -9,7 +9,7 @@ use prost::{
     DecodeError, Message as _,
     encoding::{DecodeContext, decode_key, skip_field},
 };
-use prost_reflect::{DynamicMessage, FieldDescriptor, MessageDescriptor, Value as Field};
+use prost_reflect::{DynamicMessage, FieldDescriptor, MessageDescriptor};
 use quorate_proto::ConvertError;
 use serde_json::{Map, Value};
 
@@ -24,17 +24,18 @@ pub(super) fn field_for(input: &MessageDescriptor) -> Option<FieldDescriptor> {
     page.fields().find(|field| field.kind().as_message() == Some(input))
 }
 
-/// Wraps a list's request in a `ListPageRequest`.
+/// Encodes a list's request, wrapped in a `ListPageRequest`.
 pub(super) fn page_request(
     field: &FieldDescriptor,
     input: &MessageDescriptor,
     json: &Value,
-) -> Result<DynamicMessage, ConvertError> {
+) -> Result<Vec<u8>, ConvertError> {
     let given = json.as_object().cloned().unwrap_or_default().into_iter();
     let (page, list): (Map<_, _>, Map<_, _>) =
         given.partition(|(name, _)| PAGE_FIELDS.contains(&name.as_str()));
-    let mut page = request::message(field.parent_message(), &page.into())?;
-    page.set_field(field, Field::Message(request::message(input, &list.into())?));
+    let mut page = request::from_value(field.parent_message(), &page.into())?;
+    let list = request::from_value(input, &list.into())?;
+    prost::encoding::bytes::encode(field.number(), &list, &mut page);
     Ok(page)
 }
 

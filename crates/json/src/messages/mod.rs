@@ -9,11 +9,11 @@ mod list;
 mod query;
 mod request;
 mod response;
+mod scalar;
 mod shape;
 
 use std::collections::BTreeMap;
 
-use prost::Message as _;
 use prost_reflect::{
     DescriptorPool, DynamicMessage, FieldDescriptor, MethodDescriptor, ServiceDescriptor,
     prost_types::method_options::IdempotencyLevel,
@@ -125,11 +125,24 @@ impl Method {
     /// # Errors
     /// [`ConvertError`] for an unknown field or an invalid value.
     pub fn request(&self, json: &Value) -> Result<Vec<u8>, ConvertError> {
-        let message = match &self.1 {
-            Some(field) => list::page_request(field, &self.0.input(), json)?,
-            None => request::message(&self.0.input(), json)?,
-        };
-        Ok(message.encode_to_vec())
+        match &self.1 {
+            Some(field) => list::page_request(field, &self.0.input(), json),
+            None => request::from_value(&self.0.input(), json),
+        }
+    }
+
+    /// Like [`Self::request`], for JSON text. It needs memory only for the result. The text cannot ask for a page.
+    ///
+    /// # Errors
+    /// [`ConvertError`] also if the text is not JSON.
+    pub fn request_from_text(&self, text: &[u8]) -> Result<Vec<u8>, ConvertError> {
+        request::from_text(&self.0.input(), text)
+    }
+
+    /// Returns whether a request may ask for a page, which [`Self::for_request`] finds out.
+    #[must_use]
+    pub fn has_pages(&self) -> bool {
+        list::field_for(&self.0.input()).is_some()
     }
 
     /// Converts an encoded response to JSON. A change stream response gives one part per event.

@@ -1,93 +1,342 @@
-//! Converts JSON to request messages.
+//! Converts JSON to encoded request messages.
 //!
-//! Strict about field names, since a misspelled one would otherwise be silently ignored. Accepts
-//! numbers as strings, since URL query parameters are always strings.
+//! Each value is encoded as soon as it is parsed. No tree of the request is built, because that would take a hundred
+//! times the size of the text.
+//!
+//! Strict about field names, since a misspelled or repeated one would otherwise be silently ignored.
 
-use std::collections::HashMap;
+use std::fmt;
 
-use base64::{Engine as _, prelude::BASE64_STANDARD};
-use prost_reflect::{
-    DynamicMessage, EnumDescriptor, FieldDescriptor, Kind, MapKey, MessageDescriptor,
-    ReflectMessage as _, Value as Field,
+use prost::{
+    Message as _,
+    encoding::{self, WireType},
 };
-use quorate_core::SessionId;
+use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, Value as Field};
 use quorate_proto::ConvertError;
-use serde_json::Value;
+use serde::{
+    Deserialize as _, Deserializer,
+    de::{self, DeserializeSeed, MapAccess, SeqAccess, Visitor},
+};
+use serde_json::{Value, value::RawValue};
 
-use super::shape::{Shape, enum_prefix, is_hex};
+use super::{
+    scalar::{from_base64, shorthand, single, type_error},
+    shape::Shape,
+};
 use crate::bytes_field::BASE64_SUFFIX;
 
-pub(super) fn message(
+/// An error quotes this much of a name.
+const QUOTED_CHARS_MAX: usize = 256;
+
+/// Encodes a message from parsed JSON.
+pub(super) fn from_value(
     descriptor: &MessageDescriptor,
     json: &Value,
-) -> Result<DynamicMessage, ConvertError> {
-    let mut message = DynamicMessage::new(descriptor.clone());
-    match (Shape::of(descriptor), json) {
-        (Shape::Id, json) => {
-            let id = json.as_str().and_then(SessionId::parse);
-            let id = id.ok_or_else(|| ConvertError::new("", "must be text such as \"0.7\""))?;
-            message.set_field_by_name("restore", Field::U64(id.restore.get()));
-            message.set_field_by_name("revision", Field::U64(id.revision.get()));
-        }
-        (Shape::Resume, json) => resume(&mut message, json)?,
-        (Shape::Key | Shape::Selector, Value::String(key)) => {
-            message.set_field_by_name("key", Field::Bytes(key.clone().into()));
-        }
-        (Shape::Document, Value::Object(_)) => {
-            message.set_field_by_name("json", Field::String(json.to_string()));
-        }
-        (Shape::Amounts, json) => {
-            if let Some(field) = descriptor.get_field_by_name("amounts") {
-                message.set_field(&field, value(&field, json)?);
-            }
-        }
-        (_, Value::Object(given)) => {
-            for (name, json) in given.iter().filter(|(_, json)| !json.is_null()) {
-                set(&mut message, name, json).map_err(|error| error.within(name))?;
-            }
-        }
-        _ => return Err(ConvertError::new("", "must be an object")),
+) -> Result<Vec<u8>, ConvertError> {
+    let mut encoder = Encoder::default();
+    let parsed = encoder.at(Slot::Root(descriptor)).deserialize(json);
+    encoder.finish(parsed)
+}
+
+/// Encodes a message from JSON text.
+pub(super) fn from_text(
+    descriptor: &MessageDescriptor,
+    text: &[u8],
+) -> Result<Vec<u8>, ConvertError> {
+    // The message is seldom longer than its text.
+    let mut encoder = Encoder { encoded: Vec::with_capacity(text.len()), error: None };
+    let mut json = serde_json::Deserializer::from_slice(text);
+    let parsed = encoder.at(Slot::Root(descriptor)).deserialize(&mut json);
+    encoder.finish(parsed.and_then(|()| json.end()))
+}
+
+#[derive(Default)]
+struct Encoder {
+    encoded: Vec<u8>,
+    /// Why parsing was aborted. The parser's own errors cannot carry a field's path.
+    error: Option<ConvertError>,
+}
+
+/// What a JSON value stands for.
+#[derive(Clone, Copy)]
+enum Slot<'a> {
+    /// The request.
+    Root(&'a MessageDescriptor),
+    /// A whole field, which may be a list or a map.
+    Field(&'a FieldDescriptor),
+    /// One item of a list.
+    Item(&'a FieldDescriptor),
+    /// A field of bytes, under its name with the suffix `_base64`.
+    Base64(&'a FieldDescriptor),
+}
+
+/// Encodes the next JSON value.
+struct Next<'a> {
+    encoder: &'a mut Encoder,
+    slot: Slot<'a>,
+}
+
+/// Encodes the value of an object's member, unless it is null.
+struct Member<'a> {
+    encoder: &'a mut Encoder,
+    message: &'a MessageDescriptor,
+    name: &'a str,
+    /// The fields that earlier members have set.
+    set: &'a mut Vec<FieldDescriptor>,
+}
+
+impl Encoder {
+    fn at<'a>(&'a mut self, slot: Slot<'a>) -> Next<'a> {
+        Next { encoder: self, slot }
     }
-    Ok(message)
+
+    fn finish(self, parsed: serde_json::Result<()>) -> Result<Vec<u8>, ConvertError> {
+        match (parsed, self.error) {
+            (Ok(()), _) => Ok(self.encoded),
+            (Err(_), Some(error)) => Err(error),
+            (Err(error), None) => {
+                Err(ConvertError::new("body", format!("must be a JSON object: {error}")))
+            }
+        }
+    }
+
+    fn abort<E: de::Error>(&mut self, error: ConvertError) -> E {
+        self.error = Some(error);
+        E::custom("invalid field")
+    }
+
+    /// Adds `name` to the path of the error that is being returned.
+    fn within(&mut self, name: &str) {
+        let name: String = name.chars().take(QUOTED_CHARS_MAX).collect();
+        self.error = self.error.take().map(|error| error.within(&name));
+    }
+
+    fn scalar<E: de::Error>(&mut self, slot: Slot<'_>, json: Value) -> Result<(), E> {
+        let message = message_with(slot, json).map_err(|error| self.abort::<E>(error))?;
+        message.encode(&mut self.encoded).map_err(E::custom)
+    }
+
+    /// Fails with the error that says what the slot takes. No slot takes null.
+    fn mismatch<E: de::Error>(&mut self, slot: Slot<'_>) -> Result<(), E> {
+        self.scalar(slot, Value::Null)
+    }
+
+    /// Encodes a field whose value is the message that `write` encodes.
+    fn nested<E>(
+        &mut self,
+        field: &FieldDescriptor,
+        write: impl FnOnce(&mut Self) -> Result<(), E>,
+    ) -> Result<(), E> {
+        encoding::encode_key(field.number(), WireType::LengthDelimited, &mut self.encoded);
+        let start = self.encoded.len();
+        write(self)?;
+
+        let mut length = Vec::new();
+        encoding::encode_varint((self.encoded.len() - start) as u64, &mut length);
+        self.encoded.splice(start..start, length);
+        Ok(())
+    }
+
+    fn members<'de, A: MapAccess<'de>>(
+        &mut self,
+        message: &MessageDescriptor,
+        mut object: A,
+    ) -> Result<(), A::Error> {
+        if Shape::of(message) == Shape::Amounts
+            && let Some(amounts) = message.get_field_by_name("amounts")
+        {
+            return self.at(Slot::Field(&amounts)).visit_map(object);
+        }
+
+        let mut set = Vec::new();
+        while let Some(name) = object.next_key::<String>()? {
+            let member = Member { encoder: self, message, name: &name, set: &mut set };
+            object.next_value_seed(member).inspect_err(|_| self.within(&name))?;
+        }
+        Ok(())
+    }
+
+    fn entries<'de, A: MapAccess<'de>>(
+        &mut self,
+        field: &FieldDescriptor,
+        entry: &MessageDescriptor,
+        mut object: A,
+    ) -> Result<(), A::Error> {
+        let key_number = entry.map_entry_key_field().number();
+        let value = entry.map_entry_value_field();
+        while let Some(key) = object.next_key::<String>()? {
+            let written = self.nested(field, |encoder| {
+                encoding::string::encode(key_number, &key, &mut encoder.encoded);
+                object.next_value_seed(encoder.at(Slot::Field(&value)))
+            });
+            written.inspect_err(|_| self.within(&key))?;
+        }
+        Ok(())
+    }
+
+    /// Encodes a message whose field `json` holds the next value as text.
+    fn document<'de, D: Deserializer<'de>>(
+        &mut self,
+        field: &FieldDescriptor,
+        text_field: &FieldDescriptor,
+        json: D,
+    ) -> Result<(), D::Error> {
+        let text = String::from(Box::<str>::from(Box::<RawValue>::deserialize(json)?));
+        if !text.starts_with('{') {
+            return Err(self.abort(type_error("an object")));
+        }
+        self.nested(field, |encoder| encoder.scalar(Slot::Field(text_field), text.into()))
+    }
 }
 
-fn resume(message: &mut DynamicMessage, json: &Value) -> Result<(), ConvertError> {
-    let parse = || {
-        let (cluster, position) = json.as_str()?.split_once('.')?;
-        Some((u64::from_str_radix(cluster, 16).ok()?, SessionId::parse(position)?))
+impl<'de> DeserializeSeed<'de> for Next<'_> {
+    type Value = ();
+
+    fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<(), D::Error> {
+        if let Slot::Field(field) = self.slot
+            && let Kind::Message(message) = field.kind()
+            && Shape::of(&message) == Shape::Document
+            && let Some(text_field) = message.get_field_by_name("json")
+        {
+            return self.encoder.document(field, &text_field, json);
+        }
+        json.deserialize_any(self)
+    }
+}
+
+impl<'de> Visitor<'de> for Next<'_> {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a JSON value")
+    }
+
+    fn visit_unit<E: de::Error>(self) -> Result<(), E> {
+        self.encoder.mismatch(self.slot)
+    }
+
+    fn visit_bool<E: de::Error>(self, value: bool) -> Result<(), E> {
+        self.encoder.scalar(self.slot, value.into())
+    }
+
+    fn visit_i64<E: de::Error>(self, value: i64) -> Result<(), E> {
+        self.encoder.scalar(self.slot, value.into())
+    }
+
+    fn visit_u64<E: de::Error>(self, value: u64) -> Result<(), E> {
+        self.encoder.scalar(self.slot, value.into())
+    }
+
+    fn visit_f64<E: de::Error>(self, value: f64) -> Result<(), E> {
+        self.encoder.scalar(self.slot, value.into())
+    }
+
+    fn visit_str<E: de::Error>(self, value: &str) -> Result<(), E> {
+        self.encoder.scalar(self.slot, value.into())
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<(), A::Error> {
+        let Self { encoder, slot } = self;
+        let field = match slot {
+            Slot::Field(field) if field.is_list() => field,
+            _ => return encoder.mismatch(slot),
+        };
+        for at in 0_usize.. {
+            let item = items.next_element_seed(encoder.at(Slot::Item(field)));
+            if item.inspect_err(|_| encoder.within(&format!("[{at}]")))?.is_none() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, object: A) -> Result<(), A::Error> {
+        let Self { encoder, slot } = self;
+        let field = match slot {
+            Slot::Root(message) => return encoder.members(message, object),
+            Slot::Field(field) | Slot::Item(field) | Slot::Base64(field) => field,
+        };
+        match field.kind() {
+            Kind::Message(entry) if field.is_map() => encoder.entries(field, &entry, object),
+            Kind::Message(message) if !matches!(Shape::of(&message), Shape::Id | Shape::Resume) => {
+                encoder.nested(field, |encoder| encoder.members(&message, object))
+            }
+            _ => encoder.mismatch(slot),
+        }
+    }
+}
+
+impl<'de> DeserializeSeed<'de> for Member<'_> {
+    type Value = ();
+
+    fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<(), D::Error> {
+        json.deserialize_option(self)
+    }
+}
+
+impl<'de> Visitor<'de> for Member<'_> {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a JSON value")
+    }
+
+    fn visit_none<E: de::Error>(self) -> Result<(), E> {
+        Ok(())
+    }
+
+    fn visit_some<D: Deserializer<'de>>(self, json: D) -> Result<(), D::Error> {
+        let Self { encoder, message, name, set } = self;
+        let field =
+            field_named(message, name, set).map_err(|error| encoder.abort::<D::Error>(error))?;
+        let slot = if field.name() == name { Slot::Field(&field) } else { Slot::Base64(&field) };
+        encoder.at(slot).deserialize(json)?;
+        set.push(field);
+        Ok(())
+    }
+}
+
+/// Returns the field that a member sets. It must not conflict with those that are `set` already.
+fn field_named(
+    message: &MessageDescriptor,
+    name: &str,
+    set: &[FieldDescriptor],
+) -> Result<FieldDescriptor, ConvertError> {
+    let as_base64 = || {
+        let field = message.get_field_by_name(name.strip_suffix(BASE64_SUFFIX)?)?;
+        (field.kind() == Kind::Bytes).then_some(field)
     };
-    let rule = "must be the id of an event, such as \"0123456789abcdef.0.7\"";
-    let (cluster, position) = parse().ok_or_else(|| ConvertError::new("", rule))?;
-    message.set_field_by_name("cluster_id", Field::U64(cluster));
-    message.set_field_by_name("restore_epoch", Field::U64(position.restore.get()));
-    message.set_field_by_name("revision", Field::U64(position.revision.get()));
-    Ok(())
-}
+    let field = message.get_field_by_name(name).or_else(as_base64);
+    let field = field.ok_or_else(|| unknown(message))?;
 
-fn set(message: &mut DynamicMessage, name: &str, json: &Value) -> Result<(), ConvertError> {
-    let descriptor = message.descriptor();
-    let base64 =
-        name.strip_suffix(BASE64_SUFFIX).and_then(|name| descriptor.get_field_by_name(name));
-    let base64 = base64.filter(|field| field.kind() == Kind::Bytes);
-    let field = descriptor.get_field_by_name(name).or_else(|| base64.clone());
-    let field = field.ok_or_else(|| unknown(&descriptor))?;
+    if set.iter().any(|other| other.number() == field.number()) {
+        return Err(ConvertError::new("", "is given twice"));
+    }
     if let Some(choice) = field.containing_oneof()
-        && let Some(other) = choice.fields().find(|other| message.has_field(other))
+        && let Some(other) = choice.fields().find(|other| set.contains(other))
     {
-        return Err(ConvertError::new(
-            "",
-            format!("only one of this and {} can be set", other.name()),
-        ));
+        let rule = format!("only one of this and {} can be set", other.name());
+        return Err(ConvertError::new("", rule));
     }
-    let found = match base64 {
-        Some(_) => {
-            let bytes = json.as_str().and_then(|text| BASE64_STANDARD.decode(text).ok());
-            Field::Bytes(bytes.ok_or_else(|| ConvertError::new("", "must be base64"))?.into())
+    Ok(field)
+}
+
+/// Returns a message in which only the slot is set. Protobuf merges messages that are encoded one after the other.
+fn message_with(slot: Slot<'_>, json: Value) -> Result<DynamicMessage, ConvertError> {
+    let (field, value) = match slot {
+        Slot::Root(message) => return shorthand(message, json),
+        Slot::Base64(field) => (field, from_base64(&json)?),
+        Slot::Field(field) if field.is_map() => return Err(type_error("an object")),
+        Slot::Field(field) | Slot::Item(field) => {
+            (field, single(field.name(), &field.kind(), json)?)
         }
-        None => value(&field, json)?,
     };
-    message.set_field(&field, found);
-    Ok(())
+
+    // A single value is accepted as a list too, as a URL query provides it.
+    let value = if field.is_list() { Field::List(vec![value]) } else { value };
+    let mut message = DynamicMessage::new(field.parent_message().clone());
+    message.set_field(field, value);
+    Ok(message)
 }
 
 fn unknown(descriptor: &MessageDescriptor) -> ConvertError {
@@ -97,93 +346,4 @@ fn unknown(descriptor: &MessageDescriptor) -> ConvertError {
         known => format!("there is no such field; there are: {}", known.join(", ")),
     };
     ConvertError::new("", rule)
-}
-
-fn value(field: &FieldDescriptor, json: &Value) -> Result<Field, ConvertError> {
-    let kind = field.kind();
-    if field.is_map() {
-        let Kind::Message(entry) = kind else { return Err(type_error("an object")) };
-        let kind = entry.map_entry_value_field().kind();
-        let Value::Object(all) = json else { return Err(type_error("an object")) };
-        let one = |(key, json): (&String, &Value)| {
-            let found = single("", &kind, json).map_err(|error| error.within(key))?;
-            Ok((MapKey::String(key.clone()), found))
-        };
-        return Ok(Field::Map(
-            all.iter().map(one).collect::<Result<HashMap<_, _>, ConvertError>>()?,
-        ));
-    }
-    if !field.is_list() {
-        return single(field.name(), &kind, json);
-    }
-    let all = match json {
-        Value::Array(all) => all.as_slice(),
-        // Accept a single value as a list, as a URL query provides it.
-        one => std::slice::from_ref(one),
-    };
-    let one = |(at, json): (usize, &Value)| {
-        single(field.name(), &kind, json).map_err(|error| error.within(&format!("[{at}]")))
-    };
-    Ok(Field::List(all.iter().enumerate().map(one).collect::<Result<_, ConvertError>>()?))
-}
-
-fn single(name: &str, kind: &Kind, json: &Value) -> Result<Field, ConvertError> {
-    let hex = |text: &str| u64::from_str_radix(text, 16).ok().filter(|_| text.len() == 16);
-    let whole = || json.as_u64().or_else(|| json.as_str()?.parse().ok());
-    let signed = || json.as_i64().or_else(|| json.as_str()?.parse().ok());
-    let fraction = || json.as_f64().or_else(|| json.as_str()?.parse().ok());
-    let found = match kind {
-        Kind::Bool => json
-            .as_bool()
-            .or_else(|| json.as_str()?.parse().ok())
-            .map(Field::Bool)
-            .ok_or("true or false"),
-        Kind::Uint64 | Kind::Fixed64 if is_hex(name) => {
-            json.as_str().and_then(hex).map(Field::U64).ok_or("16 hex digits, as text")
-        }
-        Kind::Uint64 | Kind::Fixed64 => whole().map(Field::U64).ok_or("a whole number, at least 0"),
-        Kind::Uint32 | Kind::Fixed32 => {
-            let number = whole().and_then(|number| u32::try_from(number).ok());
-            number.map(Field::U32).ok_or("a whole number from 0 to 4294967295")
-        }
-        Kind::Int64 | Kind::Sint64 | Kind::Sfixed64 => {
-            signed().map(Field::I64).ok_or("a whole number")
-        }
-        Kind::Int32 | Kind::Sint32 | Kind::Sfixed32 => {
-            let number = signed().and_then(|number| i32::try_from(number).ok());
-            number.map(Field::I32).ok_or("a whole number of 32 bits")
-        }
-        Kind::Double => fraction().map(Field::F64).ok_or("a number"),
-        #[expect(clippy::cast_possible_truncation, reason = "the field has no more digits")]
-        Kind::Float => fraction().map(|number| Field::F32(number as f32)).ok_or("a number"),
-        Kind::String => json.as_str().map(|text| Field::String(text.to_owned())).ok_or("text"),
-        Kind::Bytes => {
-            let text = json.as_str().map(|text| Field::Bytes(text.to_owned().into()));
-            text.ok_or(
-                "a string; encode JSON as a string too, and bytes as base64 in the field \
-                        with the suffix _base64",
-            )
-        }
-        Kind::Enum(descriptor) => return enum_value(descriptor, json),
-        Kind::Message(descriptor) => return message(descriptor, json).map(Field::Message),
-    };
-    found.map_err(type_error)
-}
-
-fn type_error(what: &str) -> ConvertError {
-    ConvertError::new("", format!("must be {what}"))
-}
-
-fn enum_value(descriptor: &EnumDescriptor, json: &Value) -> Result<Field, ConvertError> {
-    let prefix = enum_prefix(descriptor);
-    let known = descriptor.values().map(|value| {
-        let name = value.name().strip_prefix(&prefix).unwrap_or(value.name()).to_lowercase();
-        (name, value.number())
-    });
-    let known: Vec<_> = known.filter(|(name, _)| name != "unspecified").collect();
-    let found = json.as_str().and_then(|text| known.iter().find(|(name, _)| name == text));
-    let names = || known.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>().join(", ");
-    found
-        .map(|(_, number)| Field::EnumNumber(*number))
-        .ok_or_else(|| ConvertError::new("", format!("must be one of: {}", names())))
 }

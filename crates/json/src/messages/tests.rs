@@ -12,7 +12,9 @@ use super::*;
 fn request(path: &str, json: &Value) -> Result<DynamicMessage, ConvertError> {
     let methods = Methods::default();
     let method = methods.get(path).unwrap_or_else(|| panic!("no method {path}"));
-    let encoded = method.request(json)?;
+    let encoded = method.request(json);
+    assert_eq!(method.request_from_text(json.to_string().as_bytes()), encoded);
+    let encoded = encoded?;
     Ok(DynamicMessage::decode(method.0.input(), encoded.as_slice()).unwrap())
 }
 
@@ -64,6 +66,18 @@ fn what_does_not_fit_is_named() {
     assert_eq!(error, "session: must be text such as \"0.7\"");
     let error = refused("store/range", &json!({ "limit": -1 }));
     assert_eq!(error, "limit: must be a whole number from 0 to 4294967295");
+}
+
+#[test]
+fn text_with_a_repeated_field_or_invalid_syntax_is_refused() {
+    let methods = Methods::default();
+    let put = methods.get("store/put").unwrap();
+    let refused = |text: &str| put.request_from_text(text.as_bytes()).unwrap_err().to_string();
+    assert_eq!(refused(r#"{"key": "a", "key": "b"}"#), "key: is given twice");
+    assert_eq!(refused(r#"{"value": "", "value_base64": ""}"#), "value_base64: is given twice");
+    for text in [r#"{"key": "a""#, r#"{"key": "a"} {}"#] {
+        assert!(refused(text).starts_with("body: must be a JSON object: "), "{text}");
+    }
 }
 
 #[test]
@@ -200,8 +214,9 @@ proptest! {
             let message = any_message(&method.0.input(), &mut draw, 4);
             let message = DynamicMessage::decode(method.0.input(), message.encode_to_vec().as_slice()).unwrap();
             let json = response::message(&message).unwrap();
-            let again = request::message(&method.0.input(), &json);
-            prop_assert_eq!(again.as_ref().map(|it| it.encode_to_vec()), Ok(message.encode_to_vec()), "{}: {}", path, json);
+            let again = request::from_value(&method.0.input(), &json);
+            let again = again.map(|it| DynamicMessage::decode(method.0.input(), it.as_slice()).unwrap());
+            prop_assert_eq!(again.map(|it| it.encode_to_vec()), Ok(message.encode_to_vec()), "{}: {}", path, json);
         }
     }
 }

@@ -217,8 +217,8 @@ pub struct Limits {
     /// Maximum number of concurrent plans and placement queries on this member. Further ones wait
     /// until their deadline, and are then rejected as OVERLOADED.
     pub plans_max: usize,
-    /// Maximum number of concurrent calls on one client connection. A further call waits briefly
-    /// for a slot, and is then rejected as LIMIT_EXCEEDED.
+    /// Maximum number of concurrent calls on one client connection. It is announced as HTTP/2's
+    /// stream limit, so a client holds further calls back or opens another connection.
     pub connection_streams_max: u32,
     /// Maximum number of client connections. Further ones are closed.
     pub connections_max: usize,

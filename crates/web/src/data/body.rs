@@ -1,43 +1,61 @@
 //! Receives the JSON body of a call, within a memory budget shared by all such bodies.
 
-use axum::{body::Body, extract::Request};
+use axum::body::Body;
 use futures::StreamExt as _;
 use http_body::Body as _;
 use quorate_grpc::{
     identity::Identity,
-    service::call::request_memory::{Pool, Reservation, STALL_MAX, too_slow},
+    metrics::HasShedding as _,
+    service::Context,
+    service::call::{
+        decoding::Decoding,
+        request_memory::{Pool, Reservation, STALL_MAX, too_slow},
+    },
 };
-use quorate_proto::{ConvertError, ErrorDetails, Reason};
-use serde_json::{Map, Value};
+use quorate_proto::{ErrorDetails, Reason};
 use tokio::time::timeout;
 use tonic::Status;
 
-/// A body is in memory as text and as a tree of values.
+use super::LARGE;
+
+/// A body is in memory as text and as an encoded message.
 const COPIES: usize = 2;
 
 /// Reads request bodies under a size limit and a shared memory budget.
 #[derive(Clone)]
 pub(super) struct Bodies {
-    pub(super) memory: Pool,
-    pub(super) bytes_max: usize,
+    memory: Pool,
+    bytes_max: usize,
+    /// Bounds what converting a body may allocate.
+    pub(super) decoding: Decoding,
 }
 
 impl Bodies {
-    /// Parses a request's JSON body. Also returns its memory reservation.
-    pub(super) async fn json(
+    /// Creates the budgets for bodies of at most `bytes_max` bytes.
+    pub(super) fn new(context: &Context, bytes_max: usize) -> Self {
+        let shedding = context.metrics.shedding();
+        let config = &context.config;
+        let decoding = Decoding::new(&config.limits, config.node.memory_bytes, shedding);
+        Self { memory: Pool::new(bytes_max, shedding), bytes_max, decoding }
+    }
+
+    /// Reads a body and converts it. Also returns its memory reservation. A large body is converted
+    /// on a blocking thread, so that it does not delay heartbeats.
+    pub(super) async fn convert<T: Send + 'static>(
         &self,
-        request: Request,
+        body: Body,
         caller: &Identity,
-    ) -> Result<(Value, Option<Reservation>), Status> {
-        let (bytes, reservation) = self.receive(request.into_body(), caller).await?;
-        if bytes.iter().all(u8::is_ascii_whitespace) {
-            return Ok((Map::new().into(), None));
+        convert: impl FnOnce(&[u8], &Identity) -> Result<T, Status> + Send + 'static,
+    ) -> Result<(T, Option<Reservation>), Status> {
+        let (text, reservation) = self.receive(body, caller).await?;
+        if text.len() <= LARGE {
+            return Ok((convert(&text, caller)?, reservation));
         }
-        let wrong = |error: serde_json::Error| {
-            let rule = format!("must be a JSON object: {error}");
-            ErrorDetails::from(ConvertError::new("body", rule))
-        };
-        Ok((serde_json::from_slice(&bytes).map_err(wrong)?, reservation))
+        // The thread owns the reservation, so the memory stays reserved if the caller is cancelled.
+        let caller = caller.clone();
+        let converting =
+            tokio::task::spawn_blocking(move || Ok((convert(&text, &caller)?, reservation)));
+        converting.await.map_err(|error| Status::internal(error.to_string()))?
     }
 
     /// Reads a body and reserves memory for it. A shed body is still read to its end, or the client
@@ -79,7 +97,6 @@ impl Bodies {
 
 #[cfg(test)]
 mod tests {
-    use quorate_grpc::metrics::HasShedding;
     use std::convert::Infallible;
 
     use tonic::Code;
@@ -90,7 +107,10 @@ mod tests {
     #[tokio::test]
     async fn bodies_share_memory_whether_or_not_they_announce_their_length() {
         let bytes_max = 8 << 20;
-        let bodies = Bodies { memory: Pool::new(bytes_max, Metrics::new().shedding()), bytes_max };
+        let metrics = Metrics::new();
+        let decoding = Decoding::new(&Default::default(), None, metrics.shedding());
+        let bodies =
+            Bodies { memory: Pool::new(bytes_max, metrics.shedding()), bytes_max, decoding };
         let receive = async |body| bodies.receive(body, &Identity::default()).await;
         let chunked = |mebibytes| {
             let pieces = std::iter::repeat_n(vec![b' '; 1 << 20], mebibytes);

@@ -18,15 +18,10 @@ use quorate_etcd_api::{
     json::{self, Method},
     unsupported,
 };
-use quorate_grpc::metrics::HasShedding;
 use quorate_grpc::{
     http::{Shown, metrics_for, probe},
     rpc::response_memory::Share,
-    service::{
-        Context,
-        call::{connection_limit::ConnectionContext, request_memory::Pool},
-        is_serving,
-    },
+    service::{Context, call::connection_limit::ConnectionContext, is_serving},
 };
 use quorate_replica::config::EtcdLimits;
 use serde_json::json;
@@ -66,7 +61,7 @@ pub(crate) fn with_etcd_gateway(
     let services = services.into_axum_router();
     let gateway = context.map(|context| Gateway {
         services: services.clone(),
-        bodies: Bodies { memory: Pool::new(bytes_max, context.metrics.shedding()), bytes_max },
+        bodies: Bodies::new(context, bytes_max),
     });
     // Any client that reaches this address can use gRPC anyway.
     let rules = Rules { is_open: true, ..rules.clone() };
@@ -124,27 +119,32 @@ impl Gateway {
     async fn serve(&self, request: Request, other: &ConnectionContext) -> Result<Response, Status> {
         let (mut parts, body) = request.into_parts();
         // A token is not verified yet, so the body counts against its connection.
-        let (body, reservation) =
-            self.bodies.receive(body, &other.peer_identity.shown(None, None)).await?;
+        let sender = other.peer_identity.shown(None, None);
         let path = json::after_version(parts.uri.path()).unwrap_or_default();
-        let method = Method::at(path).ok_or_else(|| unsupported(path))?;
-        if parts.method != Verb::POST {
+        let Some(method) = Method::at(path).filter(|_| parts.method == Verb::POST) else {
+            // A client that is still sending might not see the response.
+            self.bodies.receive(body, &sender).await?;
+            Method::at(path).ok_or_else(|| unsupported(path))?;
             let body = json::error(&Status::unimplemented("use POST")).to_string();
             return Ok((StatusCode::METHOD_NOT_ALLOWED, [(header::ALLOW, "POST"), JSON], body)
                 .into_response());
-        }
-        let frames: Vec<_> = method.requests(&body)?.iter().map(|it| frame(it)).collect();
-        drop(body);
+        };
+
+        let budget = self.bodies.decoding.of(method.path).clone();
+        let converter = method.clone();
+        let convert = move |text: &[u8], sender: &_| {
+            let _reservation = budget.reserve_json_tree(sender, text)?;
+            let frames: Vec<_> = converter.requests(text)?.iter().map(|it| frame(it)).collect();
+            Ok(frames.concat())
+        };
+        let (framed, reservation) = self.bodies.convert(body, &sender, convert).await?;
         let share = other.outlet.json_share();
         parts.extensions.insert(share.clone());
         parts.uri = Uri::from_static(method.path);
         parts.headers.remove(header::CONTENT_LENGTH);
         parts.headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
-        let Ok(response) = self
-            .services
-            .clone()
-            .oneshot(Request::from_parts(parts, Body::from(frames.concat())))
-            .await;
+        let Ok(response) =
+            self.services.clone().oneshot(Request::from_parts(parts, Body::from(framed))).await;
         drop(reservation);
         if let Some(status) = failure::of(response.headers()) {
             return Err(status);

@@ -16,6 +16,7 @@ pub(crate) mod etcd;
 mod events;
 mod failure;
 mod frames;
+mod request;
 
 use axum::{
     Router,
@@ -26,9 +27,11 @@ use axum::{
 };
 use http_body_util::BodyExt as _;
 use quorate_grpc::{
-    metrics::Shedding,
     rpc::response_memory::Share,
-    service::call::{connection_limit::ConnectionContext, request_memory::Pool},
+    service::{
+        Context,
+        call::{connection_limit::ConnectionContext, request_size::network_bytes_max},
+    },
 };
 use quorate_json::messages::{Method, Methods, Part, from_query};
 use quorate_proto::{ConvertError, ErrorDetails, Reason};
@@ -40,13 +43,14 @@ use tower::ServiceExt as _;
 
 use self::{
     body::Bodies,
-    frames::{Frames, frame},
+    frames::Frames,
+    request::{GrpcCall, JsonCall},
 };
 pub(super) use self::{events::refusal_for, failure::refuse};
 
 /// Path prefix of all calls.
 const PREFIX: &str = "/v1/";
-/// Size in bytes above which converting a response takes more than a few hundred microseconds.
+/// Size in bytes above which converting a message takes more than a few hundred microseconds.
 const LARGE: usize = 16 << 10;
 /// The header in which a reconnecting browser names the last event it received.
 const LAST_EVENT: &str = "last-event-id";
@@ -63,15 +67,10 @@ pub(crate) struct Gateway {
 }
 
 impl Gateway {
-    /// Creates a gateway to `services` that accepts requests of at most `bytes_max` bytes.
-    pub(crate) fn new(
-        services: Routes,
-        vitals: Vitals,
-        bytes_max: usize,
-        shedding: &Shedding,
-    ) -> Self {
+    /// Creates a gateway to `services`.
+    pub(crate) fn new(services: Routes, vitals: Vitals, context: &Context) -> Self {
         let services = services.into_axum_router();
-        let bodies = Bodies { memory: Pool::new(bytes_max, shedding), bytes_max };
+        let bodies = Bodies::new(context, network_bytes_max(&context.config.limits));
         Self { services, vitals, bodies }
     }
 
@@ -104,17 +103,19 @@ impl Gateway {
         let headers = request.headers().clone();
         // A token is not verified yet, so the body counts against its connection.
         let sender = other.peer_identity.shown(None, None);
-        let (mut asked, _reservation) = match *request.method() {
-            Verb::POST => self.bodies.json(request, &sender).await?,
-            Verb::GET if method.only_reads() => (query(request.uri())?, None),
+        let last_event = headers.get(LAST_EVENT).filter(|_| path == "watch");
+        let last_event = last_event.and_then(|id| id.to_str().ok()).map(str::to_owned);
+        let call = JsonCall { method, last_event };
+        let (GrpcCall { method, framed }, _reservation) = match *request.method() {
+            Verb::POST => {
+                let budget = self.bodies.decoding.of(&method.grpc_path()).clone();
+                let convert = move |text: &[u8], sender: &_| call.with_text(text, &budget, sender);
+                self.bodies.convert(request.into_body(), &sender, convert).await?
+            }
+            Verb::GET if method.only_reads() => (call.with_value(query(request.uri())?)?, None),
             _ => return Ok(not_allowed(method)),
         };
-        if path == "watch" {
-            resume_from_last_event(&mut asked, &headers);
-        }
-        let method = &method.for_request(&asked);
-        let framed = frame(&method.request(&asked).map_err(ErrorDetails::from)?);
-        drop(asked);
+        let method = &method;
         let share = other.outlet.json_share();
         let response = self.call(method, framed, &headers, (other, share.clone())).await;
         if let Some(status) = failure::of(response.headers()) {
@@ -180,17 +181,6 @@ fn query(uri: &Uri) -> Result<Value, Status> {
     let pairs = Query::<Vec<(String, String)>>::try_from_uri(uri)
         .map_err(|error| ErrorDetails::from(ConvertError::new("query", error.to_string())))?;
     Ok(from_query(pairs.0))
-}
-
-/// Rewrites a watch request to resume after the browser's `Last-Event-ID`.
-fn resume_from_last_event(asked: &mut Value, headers: &HeaderMap) {
-    let last = headers.get(LAST_EVENT).and_then(|id| id.to_str().ok());
-    if let (Some(last), Value::Object(fields)) = (last, asked) {
-        for start in ["now", "from_revision", "snapshot"] {
-            fields.remove(start);
-        }
-        fields.insert("resume".to_owned(), last.into());
-    }
 }
 
 fn not_allowed(method: &Method) -> Response {

@@ -1,13 +1,12 @@
-//! Authentication of calls. Invariant: no request body is read, and no call slot taken, before the
-//! caller is authenticated.
+//! Authentication of calls. Invariant: no request body is read before the caller is authenticated.
 
 use http::HeaderMap;
 use quorate_control::coordinator::Coordinator;
 use quorate_replica::{config::Limits, outcome::Freshness};
-use tokio::{sync::OwnedSemaphorePermit, time::Instant};
+use tokio::time::Instant;
 use tonic::Status;
 
-use super::{audit::Audit, call_slots, connection_limit::ConnectionContext};
+use super::{audit::Audit, connection_limit::ConnectionContext};
 use crate::{identity::Identity, rpc::deadline};
 
 /// The gRPC health service, which probes call unauthenticated. It reveals only whether this
@@ -23,7 +22,7 @@ const MEMBER_LIST: &str = "/etcdserverpb.Cluster/MemberList";
 /// What the refusal of such a call says.
 pub const MEMBER_LIST_HINT: &str = "MemberList needs authentication: for clients that call it before they log in, set security.open_member_list = true";
 
-/// Authenticates calls and admits them to their connection's call slots.
+/// Authenticates calls.
 pub(crate) struct Admission {
     pub(crate) coordinator: Coordinator,
     pub(crate) audit: Audit,
@@ -31,16 +30,16 @@ pub(crate) struct Admission {
 }
 
 impl Admission {
-    /// Authenticates the caller, then waits for a call slot.
+    /// Authenticates the caller.
     ///
     /// # Errors
-    /// Fails if authentication fails or no slot becomes free.
+    /// Fails if authentication fails.
     pub(crate) async fn admit(
         &self,
         other: &ConnectionContext,
         headers: &HeaderMap,
         path: &str,
-    ) -> Result<(OwnedSemaphorePermit, Identity), Status> {
+    ) -> Result<Identity, Status> {
         other.check()?;
         let identity = other.peer_identity.identify(headers)?;
         let deadline = deadline::of(headers, &self.limits);
@@ -57,12 +56,7 @@ impl Admission {
                 pending_connection.mark_authenticated();
             }
         }
-        let is_stream = path.ends_with("/Watch") || path.ends_with("KeepAlive");
-        let until = match path.starts_with("/etcdserverpb.") && !is_stream && !is_public {
-            true => deadline::or_max(headers, &self.limits),
-            false => deadline.min(Instant::now() + call_slots::TIMEOUT),
-        };
-        Ok((other.calls.clone().enter(until).await?, identity))
+        Ok(identity)
     }
 
     async fn authenticate(&self, who: &Identity, deadline: Instant) -> Result<(), Status> {

@@ -22,7 +22,6 @@ use quorate_tls::{Accepted, Acceptor, Stream as Secured};
 use tokio::net::TcpStream;
 use tonic::Status;
 
-use super::call_slots::CallSlots;
 use crate::{
     identity::PeerIdentity,
     metrics::ConnectionMetrics,
@@ -65,14 +64,12 @@ pub fn limit(
             let place = Place::take(descriptors.client(limits.connections_max), &metrics, &panics)?;
             let peer_identity = PeerIdentity::new(&accepted, auth_policy.clone(), from);
             let Accepted { stream, is_refused, .. } = accepted;
-            let (calls, control) =
-                (CallSlots::new(limits.connection_streams_max), Control::new(from));
+            let control = Control::new(from);
             let pending_connection = peer_identity
                 .is_unauthenticated()
                 .then(|| unauthenticated.enter(&control, unauthenticated_max));
             let (outlet, is_logged) = (Outlet::new(&responses, &control), Arc::default());
             let other = ConnectionContext {
-                calls,
                 outlet,
                 is_refused,
                 peer_identity,
@@ -96,8 +93,6 @@ pub(crate) fn limit_unsent(stream: &TcpStream) {
 /// The context of a client connection. Every call gets it as a request extension.
 #[derive(Debug, Clone)]
 pub struct ConnectionContext {
-    /// The connection's call slots.
-    pub(crate) calls: CallSlots,
     /// The memory budget for its responses.
     pub outlet: Arc<Outlet>,
     /// Whether the client connected without required TLS. Each of its calls is then rejected.

@@ -1,13 +1,13 @@
-//! Middleware for every call: checks that it is gRPC, reserves a call slot and memory, records
+//! Middleware for every call: checks that it is gRPC, authenticates it, reserves memory, records
 //! metrics, and contains panics to that call.
 
 pub(crate) mod adapted_connection;
 pub mod admission;
 pub mod audit;
-pub mod call_slots;
 pub mod caller;
 pub(crate) mod coalescing;
 pub mod connection_limit;
+pub mod decoding;
 pub(crate) mod dispatch;
 pub mod opening;
 pub(crate) mod pipeline;
@@ -21,7 +21,7 @@ pub mod write;
 use std::{
     convert::Infallible,
     panic::AssertUnwindSafe,
-    sync::Arc,
+    sync::{Arc, LazyLock},
     task::{Context, Poll},
     time::Duration,
 };
@@ -37,6 +37,7 @@ use tower::{Layer, Service};
 use super::call::{
     admission::Admission,
     connection_limit::ConnectionContext,
+    decoding::Schema,
     opening::Opening,
     request_memory::{RequestMemory, too_slow},
     request_size::name_limit,
@@ -54,9 +55,11 @@ use crate::{
 pub struct CallLayer {
     /// The counters of calls.
     pub metrics: RpcMetrics,
+    /// The requests of the wrapped service.
+    pub schema: &'static LazyLock<Schema>,
     pub(super) panics: Panics,
     pub(super) memory: RequestMemory,
-    /// `None` disables authentication and call slots.
+    /// `None` disables authentication.
     pub(super) admission: Option<Arc<Admission>>,
     pub(super) limits: Arc<Limits>,
     pub(super) slow: Arc<SlowLog>,
@@ -103,8 +106,8 @@ impl CallLayer {
         if let Some(refusal) = content_type::refusal(request.headers()) {
             return refusal;
         }
-        // A call that did not come through a connection of this server needs no slot.
-        let (mut place, mut identity) = (None, Identity::default());
+        // A call that did not come through a connection of this server is from this process.
+        let mut identity = Identity::default();
         let other = request.extensions().get::<ConnectionContext>().cloned();
         // A JSON gateway supplies its own memory share and charges the JSON text to it.
         let mut share = Share::default();
@@ -117,7 +120,7 @@ impl CallLayer {
         let admission = self.admission.as_ref().zip(other);
         if let Some((admission, other)) = &admission {
             match admission.admit(other, request.headers(), path).await {
-                Ok((taken, shown)) => (place, identity) = (Some(taken), shown),
+                Ok(shown) => identity = shown,
                 Err(refused) => {
                     let nobody = other.peer_identity.shown(None, None);
                     admission.audit.answered(&nobody, path, &refused);
@@ -135,7 +138,7 @@ impl CallLayer {
         if let Some(opening) = &opening {
             request.extensions_mut().insert(opening.clone());
         }
-        let (request, _held) = self.memory.receive(request, identity.clone());
+        let (request, _held) = self.memory.receive(request, identity.clone(), self.schema);
         let answer = AssertUnwindSafe(async { inner.call(request).await }).catch_unwind();
         let Ok(answer) = timeout(self.answer_max(path), answer).await else {
             return too_slow().into_http();
@@ -152,7 +155,7 @@ impl CallLayer {
                 }
                 framed::unwrap(&mut response);
                 let panics = self.panics.clone();
-                response.map(|body| Body::new(ServedBody::new(body, panics, place, share)))
+                response.map(|body| Body::new(ServedBody::new(body, panics, share)))
             }
             Err(panic) => {
                 self.panics.caught(PanicPlace::Call, panic_message(&*panic));
@@ -216,9 +219,15 @@ mod tests {
             metrics.callers.clone(),
             tokio::sync::watch::channel(true).1,
         ));
-        let (memory, metrics) = (RequestMemory::new(&limits, &metrics.shedding), metrics.rpc);
-        let layer =
-            CallLayer { metrics, panics: panics.clone(), memory, admission: None, limits, slow };
+        let layer = CallLayer {
+            memory: RequestMemory::new(&limits, None, &metrics.shedding),
+            metrics: metrics.rpc,
+            schema: &decoding::OWN_SCHEMA,
+            panics: panics.clone(),
+            admission: None,
+            limits,
+            slow,
+        };
         let service = tower::service_fn(move |_| async move { Ok::<_, Infallible>(answer()) });
         let request = Request::builder().header("content-type", "application/grpc");
         (layer.layer(service).call(request.body(Body::empty()).unwrap()).await.unwrap(), panics)

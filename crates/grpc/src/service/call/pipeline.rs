@@ -15,7 +15,10 @@ use futures::{
 };
 use prost::Message as _;
 use quorate_control::activity::{PanicPlace, Panics, panic_message};
-use quorate_proto::v1::{self, pipelined_answer::Answer, pipelined_call::Request as Asked};
+use quorate_proto::{
+    ErrorDetails, Reason,
+    v1::{self, pipelined_answer::Answer, pipelined_call::Request as Asked},
+};
 use quorate_replica::config::Limits;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -75,6 +78,8 @@ struct Pipeline<R> {
     requests: R,
     /// Whether more requests may come.
     is_open: bool,
+    /// Why a message was too large to decode. The stream ends with it, after the responses to earlier calls.
+    refusal: Option<Status>,
     /// Deadline for the client to close the stream, set when it is notified that this coordinator
     /// is stopping.
     end_at: Option<Instant>,
@@ -96,14 +101,18 @@ pub(crate) fn serve(
         share,
         requests,
         is_open: true,
+        refusal: None,
         end_at: None,
         waiting: VecDeque::new(),
         in_flight: FuturesUnordered::new(),
     };
 
     futures::stream::unfold(pipeline, |mut pipeline| async {
-        let response = pipeline.next().await?;
-        Some((Ok(response), pipeline))
+        let response = match pipeline.next().await {
+            Some(response) => Ok(response),
+            None => Err(pipeline.refusal.take()?),
+        };
+        Some((response, pipeline))
     })
 }
 
@@ -133,7 +142,10 @@ impl<R: Stream<Item = Result<v1::PipelineRequest, Status>> + Unpin> Pipeline<R> 
                 request = self.requests.next(), if self.is_open && self.waiting.is_empty() => {
                     match request {
                         Some(Ok(request)) => self.waiting.extend(request.calls),
-                        _ => self.is_open = false,
+                        end => {
+                            self.is_open = false;
+                            self.refusal = end.and_then(Result::err).filter(is_too_large);
+                        }
                     }
                 }
                 () = until(self.end_at), if self.end_at.is_some() && self.is_open => self.is_open = false,
@@ -155,6 +167,12 @@ impl<R: Stream<Item = Result<v1::PipelineRequest, Status>> + Unpin> Pipeline<R> 
         }
         answers
     }
+}
+
+/// Returns whether a message must not be sent again. After other errors, the client resends its calls on a new stream.
+fn is_too_large(status: &Status) -> bool {
+    let reason = ErrorDetails::from_status(status).and_then(|details| details.reason);
+    status.code() == Code::InvalidArgument && reason == Some(Reason::LimitExceeded)
 }
 
 async fn until(at: Option<Instant>) {

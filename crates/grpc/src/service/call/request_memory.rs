@@ -4,6 +4,9 @@
 //! reservation is granted only if at least as much stays free as the caller then holds. So one
 //! caller takes at most half of a pool, and small requests still fit when large ones do not.
 //!
+//! A message is also scanned while it arrives, and then reserves the memory for its decoded form:
+//! see `decoding`.
+//!
 //! A request that gets no reservation is shed, not paused: left unread, it would fill its
 //! connection's flow-control window and stall the other calls on it. Its bytes are read and
 //! discarded first, because HTTP/2 closes a connection on which too many streams are reset.
@@ -11,13 +14,14 @@
 use std::{
     collections::BTreeMap,
     pin::Pin,
-    sync::Arc,
+    sync::{Arc, LazyLock},
     task::{Context, Poll, ready},
     time::Duration,
 };
 
 use axum::{body::Body, extract::Request};
 use bytes::Bytes;
+use http::Uri;
 use http_body::{Frame, SizeHint};
 use parking_lot::Mutex;
 use quorate_proto::{ErrorDetails, Reason};
@@ -25,7 +29,10 @@ use quorate_replica::{config::Limits, overload::Flow};
 use tokio::time::{Instant, Sleep, sleep};
 use tonic::{Code, Status};
 
-use super::request_size::{is_of_networks, network_bytes_max};
+use super::{
+    decoding::{Budget, Decoding, ProtobufScan, Schema, UNSCANNED_BYTES_MAX},
+    request_size::{is_of_networks, network_bytes_max},
+};
 use crate::{
     identity::Identity,
     metrics::{Resource, Shedding},
@@ -70,8 +77,13 @@ impl Pool {
     /// Creates a pool for requests of at most `bytes_max` bytes.
     pub fn new(bytes_max: usize, shedding: &Shedding) -> Self {
         let free = bytes_max.saturating_mul(POOL_REQUESTS).max(POOL_BYTES_MIN);
-        let ledger = Arc::new(Mutex::new(Ledger { free, held: BTreeMap::new() }));
-        Self { ledger, bytes_max, shedding: shedding.clone() }
+        Self { bytes_max, ..Self::of_size(free, shedding) }
+    }
+
+    /// Creates a pool of `bytes`. A request that is alone may take all of it.
+    pub(super) fn of_size(bytes: usize, shedding: &Shedding) -> Self {
+        let ledger = Arc::new(Mutex::new(Ledger { free: bytes, held: BTreeMap::new() }));
+        Self { ledger, bytes_max: bytes, shedding: shedding.clone() }
     }
 
     /// Reserves memory for a request. Returns `None` for a small request, which needs no
@@ -117,21 +129,41 @@ pub(crate) struct RequestMemory {
     networks: Pool,
     /// Partially received messages of request streams.
     streams: Pool,
+    decoding: Decoding,
 }
 
-/// Keeps the reservation of a call after its body is gone.
-pub(crate) type Held = Arc<Mutex<Option<Reservation>>>;
+/// Keeps the reservations of a call after its body is gone.
+pub(crate) type Held = Arc<Mutex<Reservations>>;
+
+/// What a call has reserved.
+#[derive(Default)]
+pub(crate) struct Reservations {
+    /// For the bytes of its current message.
+    encoded: Option<Reservation>,
+    /// For the messages that have been passed to the decoder.
+    decoded: Vec<Reservation>,
+}
 
 impl RequestMemory {
-    pub(crate) fn new(limits: &Limits, shedding: &Shedding) -> Self {
+    /// `memory_bytes` is `node.memory_bytes`.
+    pub(crate) fn new(limits: &Limits, memory_bytes: Option<u64>, shedding: &Shedding) -> Self {
         let pool = |bytes_max| Pool::new(bytes_max, shedding);
-        let (calls, streams) = (pool(limits.request_bytes_max), pool(limits.request_bytes_max));
-        Self { calls, networks: pool(network_bytes_max(limits)), streams }
+        Self {
+            calls: pool(limits.request_bytes_max),
+            networks: pool(network_bytes_max(limits)),
+            streams: pool(limits.request_bytes_max),
+            decoding: Decoding::new(limits, memory_bytes, shedding),
+        }
     }
 
     /// Wraps a request so that its body reserves memory as it arrives. Keep the returned [`Held`]
     /// until the response is ready.
-    pub(crate) fn receive(&self, request: Request, caller: Identity) -> (Request, Held) {
+    pub(crate) fn receive(
+        &self,
+        request: Request,
+        caller: Identity,
+        schema: &'static LazyLock<Schema>,
+    ) -> (Request, Held) {
         let path = request.uri().path();
         let is_stream =
             ["/Pipeline", "KeepAlive", "/Acquire", ".Watch/Watch", "/ServerReflectionInfo"]
@@ -144,6 +176,8 @@ impl RequestMemory {
         };
         let (held, trace) =
             (Held::default(), request.extensions().get().cloned().unwrap_or_default());
+        let budget = self.decoding.of(path).clone();
+        let uri = request.uri().clone();
         let request = request.map(|body| {
             let (held, prefix) = (held.clone(), Prefix::default());
             let (left, refusal, stall) = (0, None, None);
@@ -158,6 +192,10 @@ impl RequestMemory {
                 left,
                 refusal,
                 stall,
+                uri,
+                schema,
+                budget,
+                scan: None,
             })
         });
         (request, held)
@@ -196,6 +234,11 @@ struct Metered {
     refusal: Option<Status>,
     /// Stall timer, running while a message with a reservation is incomplete.
     stall: Option<Pin<Box<Sleep>>>,
+    uri: Uri,
+    schema: &'static LazyLock<Schema>,
+    budget: Arc<Budget>,
+    /// The scan of the current message, unless it is small or refused.
+    scan: Option<Box<ProtobufScan<'static>>>,
 }
 
 impl Metered {
@@ -203,9 +246,13 @@ impl Metered {
     fn follow(&mut self, mut data: &[u8]) {
         loop {
             let taken = self.left.min(data.len());
-            (self.left, data) = (self.left - taken, &data[taken..]);
+            self.left -= taken;
+            if let Err(refusal) = self.scan(&data[..taken]) {
+                self.refusal = Some(refusal);
+            }
+            data = &data[taken..];
             if self.left == 0 && self.stall.take().is_some() && self.is_stream {
-                *self.held.lock() = None;
+                self.held.lock().encoded = None;
             }
             let Some((byte, rest)) = data.split_first().filter(|_| self.refusal.is_none()) else {
                 break;
@@ -230,11 +277,27 @@ impl Metered {
         match self.pool.reserve(&self.caller, length) {
             Ok(None) => {}
             Ok(reservation) => {
-                *self.held.lock() = reservation;
+                self.held.lock().encoded = reservation;
                 self.stall = Some(Box::pin(sleep(STALL_MAX)));
             }
             Err(refusal) => self.refusal = Some(refusal),
         }
+        if length > UNSCANNED_BYTES_MAX && self.refusal.is_none() {
+            let schema = LazyLock::force(self.schema);
+            self.scan = self.budget.scan(schema, self.uri.path(), length).map(Box::new);
+        }
+    }
+
+    /// Scans the next bytes of the current message. After its last byte, reserves the memory to decode it.
+    fn scan(&mut self, data: &[u8]) -> Result<(), Status> {
+        let Some(mut scan) = self.scan.take() else { return Ok(()) };
+        scan.feed(data).map_err(|error| self.budget.refusal(error))?;
+        if self.left > 0 {
+            self.scan = Some(scan);
+        } else if let Some(reservation) = self.budget.reserve(&self.caller, scan.bytes())? {
+            self.held.lock().decoded.push(reservation);
+        }
+        Ok(())
     }
 }
 
@@ -247,11 +310,15 @@ impl http_body::Body for Metered {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
         let fail = |status| Poll::Ready(Some(Err(axum::Error::new(status))));
+        if self.is_stream {
+            // A handler reads on only when it has dealt with the messages that it got.
+            self.held.lock().decoded.clear();
+        }
         loop {
             let Poll::Ready(frame) = Pin::new(&mut self.body).poll_frame(context) else {
                 let Some(stall) = &mut self.stall else { return Poll::Pending };
                 ready!(stall.as_mut().poll(context));
-                *self.held.lock() = None;
+                self.held.lock().encoded = None;
                 return fail(too_slow());
             };
             let data = frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref());
@@ -289,7 +356,7 @@ mod tests {
     use http_body_util::BodyExt as _;
 
     use super::*;
-    use crate::{identity::PeerIdentity, metrics::Metrics};
+    use crate::{identity::PeerIdentity, metrics::Metrics, service::call::decoding::OWN_SCHEMA};
     use quorate_replica::security::AuthPolicy;
 
     const MIB: usize = 1 << 20;
@@ -297,7 +364,7 @@ mod tests {
     const PIPELINE: &str = "/quorate.v1.StoreService/Pipeline";
 
     fn memory() -> RequestMemory {
-        RequestMemory::new(&Limits::default(), &Metrics::new().shedding)
+        RequestMemory::new(&Limits::default(), None, &Metrics::new().shedding)
     }
 
     fn caller(port: u16) -> Identity {
@@ -310,8 +377,9 @@ mod tests {
         std::iter::from_fn(|| pool.reserve(&caller(port), MIB).ok().flatten()).collect()
     }
 
+    /// A message that repeats an unknown field of two bytes.
     fn message(length: usize) -> Vec<u8> {
-        [&[0][..], &u32::try_from(length).unwrap().to_be_bytes(), &vec![7; length]].concat()
+        [&[0][..], &u32::try_from(length).unwrap().to_be_bytes(), &vec![13 << 3; length]].concat()
     }
 
     /// A request whose bytes arrive in pieces, and which then stays open.
@@ -355,7 +423,8 @@ mod tests {
         for piece in [1, 7, 100_000] {
             for (path, pool, held) in [(PUT, &memory.calls, 10_000), (PIPELINE, &memory.streams, 0)]
             {
-                let (request, _held) = memory.receive(open(path, &bytes, piece), caller(1));
+                let (request, _held) =
+                    memory.receive(open(path, &bytes, piece), caller(1), &OWN_SCHEMA);
                 assert_eq!(read(&mut request.into_body()).await, (bytes.len(), None));
                 assert_eq!(pool.ledger.lock().free, POOL_BYTES_MIN - held);
             }
@@ -366,14 +435,16 @@ mod tests {
     async fn a_request_without_memory_is_discarded_and_shed() {
         let memory = memory();
         let _full = fill(&memory.calls, 1);
-        let (request, _held) = memory.receive(open(PUT, &message(MIB), 16_000), caller(1));
+        let (request, _held) =
+            memory.receive(open(PUT, &message(MIB), 16_000), caller(1), &OWN_SCHEMA);
         assert_eq!(read(&mut request.into_body()).await, (0, Some(Code::ResourceExhausted)));
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_stalled_request_loses_its_memory() {
         let memory = memory();
-        let (request, _held) = memory.receive(open(PUT, &message(MIB)[..100], 50), caller(1));
+        let (request, _held) =
+            memory.receive(open(PUT, &message(MIB)[..100], 50), caller(1), &OWN_SCHEMA);
         assert_eq!(read(&mut request.into_body()).await, (100, Some(Code::DeadlineExceeded)));
         assert_eq!(memory.calls.ledger.lock().free, POOL_BYTES_MIN);
     }

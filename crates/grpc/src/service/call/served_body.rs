@@ -1,5 +1,5 @@
-//! A response body, which may stream for days. It holds the call's slot until it ends, charges its
-//! bytes to the response memory budget, and contains panics to its call.
+//! A response body, which may stream for days. It charges its bytes to the response memory budget,
+//! and contains panics to its call.
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
@@ -12,27 +12,20 @@ use bytes::Bytes;
 use http::HeaderMap;
 use http_body::{Frame, SizeHint};
 use quorate_control::activity::{PanicPlace, Panics, panic_message};
-use tokio::sync::OwnedSemaphorePermit;
 
 use crate::rpc::{response_memory::Share, status::panicked};
 
-/// Wraps a response body with its call slot, memory accounting and panic handling.
+/// Wraps a response body with memory accounting and panic handling.
 pub(crate) struct ServedBody {
     body: Body,
     panics: Panics,
     panicked: bool,
     share: Share,
-    _place: Option<OwnedSemaphorePermit>,
 }
 
 impl ServedBody {
-    pub(crate) fn new(
-        body: Body,
-        panics: Panics,
-        place: Option<OwnedSemaphorePermit>,
-        share: Share,
-    ) -> Self {
-        Self { body, panics, panicked: false, share, _place: place }
+    pub(crate) fn new(body: Body, panics: Panics, share: Share) -> Self {
+        Self { body, panics, panicked: false, share }
     }
 }
 

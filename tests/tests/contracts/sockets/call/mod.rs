@@ -1,15 +1,12 @@
-//! Many calls on one HTTP/2 connection: cancellation, the stream limit and flow control.
+//! Many calls on one HTTP/2 connection: cancellation, the stream limit, empty frames and flow control.
 
+mod frames;
 mod overload;
 mod shutdown;
 
 use quorate_core::Revision;
-use quorate_proto::{
-    ErrorDetails, Reason,
-    v1::{self, pipelined_call::Request as Asked},
-};
-use quorate_testkit::internal::{soon, until};
-use tonic::Code;
+use quorate_proto::v1::{self, pipelined_call::Request as Asked};
+use quorate_testkit::internal::soon;
 
 use crate::{
     call::pipeline::Pipeline,
@@ -45,37 +42,6 @@ async fn cancelled_calls_end_no_other_stream_of_their_connection() {
         while watch.next().await.expect("the watch continues").revision() < last {}
     })
     .await;
-    cluster.shutdown().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow"]
-async fn a_call_beyond_the_stream_limit_is_refused_with_the_limit() {
-    // A limit that a few calls reach.
-    let cluster = start_cluster_with(1, |config| {
-        config.limits.connection_streams_max = 3;
-    })
-    .await;
-    let clients = connect(cluster.node(1)).await;
-    let mut streams = Vec::new();
-    for _ in 0..3 {
-        streams.push(clients.watch_from(Revision(1)).await.unwrap());
-    }
-    let calls = (0..20).map(|_| clients.range("k", None));
-    let refused = futures::future::join_all(calls);
-    for refused in soon("each call gets a response", refused).await {
-        let refused = refused.unwrap_err();
-        let details = ErrorDetails::from_status(&refused).expect("has details");
-        assert_eq!(
-            (refused.code(), details.reason),
-            (Code::ResourceExhausted, Some(Reason::LimitExceeded))
-        );
-        assert_eq!(details.rule, "limits.connection_streams_max = 3");
-    }
-    connect(cluster.node(1)).await.put("k", "v").await.expect("another connection has free slots");
-    streams.pop();
-    until("the ended stream frees its slot", async || clients.range("k", None).await.is_ok()).await;
-    drop(streams);
     cluster.shutdown().await;
 }
 

@@ -8,12 +8,18 @@ use quorate_core::MemberId;
 use quorate_proto::v1::HeartbeatRequest;
 use quorate_testkit::internal::until;
 use quorate_tests::{calls, cluster::Cluster, command::quorate};
-use tokio::time::sleep;
+use rustix::process::Signal;
+use tokio::time::{sleep, timeout};
 
-use super::{KINDS, lacks_proxies, proxy::Proxy};
+use super::{
+    KINDS, lacks_proxies,
+    proxy::{Kind, Proxy},
+};
 
 /// Longer than the default TTL, so a worker that is not renewed loses its shard.
 const OBSERVED: Duration = Duration::from_secs(12);
+/// As the guide says.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
@@ -51,6 +57,41 @@ async fn a_worker_behind_a_proxy_keeps_its_shard_when_the_leader_dies() -> Resul
             ensure!(tokens == [token], "{} had the token {token}: {response:?}", request.set);
             renewed = Instant::now();
         }
+        Ok(())
+    });
+    try_join_all(beats).await?;
+    Ok(())
+}
+
+/// The workers keep their channels, as users of gRPC do, so only HAProxy can move them to another coordinator.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn workers_behind_haproxy_keep_their_sessions_when_a_coordinator_freezes() -> Result<()> {
+    if lacks_proxies() {
+        return Ok(());
+    }
+    let cluster = Cluster::start(3).await?;
+    cluster.wait_healthy().await?;
+    quorate(&cluster, &["shards", "create", "carts", "1"])?.json()?;
+    let proxy = Proxy::start(Kind::HaproxyTcp, &cluster)?;
+    // Connections go to the coordinators in turn, so each gets one.
+    let mut workers = Vec::new();
+    for name in ["a", "b", "c"] {
+        let mut request = HeartbeatRequest::default();
+        request.set = "carts".into();
+        request.name = name.into();
+        let address = calls::connect(MemberId(1), proxy.address.parse()?)?;
+        until("the session opens", async || address.heartbeat(&mut request).await.ok()).await;
+        workers.push((address, request));
+    }
+
+    let leader = cluster.wait_leader().await?;
+    let follower = cluster.ids().into_iter().find(|id| *id != leader).expect("there are three");
+    cluster.signal(follower, Signal::STOP)?;
+    let beats = workers.iter_mut().map(async |(address, request)| {
+        let beat = async || timeout(REQUEST_TIMEOUT, address.heartbeat(request)).await.ok()?.ok();
+        let response = until("another coordinator responds", beat).await;
+        ensure!(!response.expired, "{} has lost its session", request.name);
         Ok(())
     });
     try_join_all(beats).await?;

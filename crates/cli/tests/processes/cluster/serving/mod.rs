@@ -1,5 +1,8 @@
 //! A coordinator under clients that stall, hold connections or are web pages: memory, descriptors, content type.
 
+mod generated;
+mod oversized;
+
 use std::{
     fs,
     io::{self, BufRead as _, BufReader, Read as _, Write as _},
@@ -56,6 +59,11 @@ impl Member {
 
     /// `is_forming`: it waits for a second member, which never starts.
     fn start_with(descriptors: u32, is_forming: bool) -> Self {
+        Self::start_under(&format!("-n {descriptors}"), is_forming)
+    }
+
+    /// `limit` is the option for `ulimit`.
+    fn start_under(limit: &str, is_forming: bool) -> Self {
         let (dir, ports) =
             (tempfile::tempdir().unwrap(), [(); 4].map(|()| ReservedPort::new().unwrap()));
         let [client, peer, http, absent] = ports.each_ref().map(ReservedPort::address);
@@ -69,7 +77,7 @@ impl Member {
             512 * MIB
         );
         fs::write(dir.path().join("node.toml"), text).unwrap();
-        let script = format!("ulimit -n {descriptors} && exec \"$0\" serve --config node.toml");
+        let script = format!("ulimit {limit} && exec \"$0\" serve --config node.toml");
         let mut shell = Command::new("sh");
         shell.current_dir(&dir).args(["-c", &script]).arg(command().get_program());
         let (running, runtime) = (Mutex::new(Running::start(&mut shell)), Runtime::new().unwrap());
@@ -101,19 +109,22 @@ impl Member {
         value.unwrap_or_else(|| panic!("there is no {name}"))
     }
 
-    /// Without the pages of the binary, which a limit can evict.
     fn assert_within_memory(&self) {
-        let Ok(status) =
-            fs::read_to_string(format!("/proc/{}/status", self.running.lock().unwrap().child.id()))
-        else {
+        let Some(peak) = self.peak_mib() else {
             return quorate_skip::platform("there is no /proc to measure memory with");
         };
+        assert!(peak < 512, "a peak of {peak} MiB");
+    }
+
+    /// Without the pages of the binary, which a limit can evict.
+    fn peak_mib(&self) -> Option<usize> {
+        let pid = self.running.lock().unwrap().child.id();
+        let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
         let kib = |name: &str| -> usize {
             let line = status.lines().find_map(|line| line.strip_prefix(name)).unwrap();
             line.trim_end_matches("kB").trim().parse().unwrap()
         };
-        let peak = (kib("VmHWM:") - kib("RssFile:")) >> 10;
-        assert!(peak < 512, "a peak of {peak} MiB");
+        Some((kib("VmHWM:") - kib("RssFile:")) >> 10)
     }
 
     /// Checks that small calls pass the stalled readers, and that some of those are disconnected.
