@@ -7,10 +7,10 @@ const [owned, addresses, calls, set] = [new Map(), new Map(), new Map(), {}];
 const send = (line) => console.log(JSON.stringify(line));
 const shardOf = (key) => gzipSync(key).subarray(-8).readUInt32LE() % set.shards; // gzip's trailer has the CRC-32
 
-// Sends a request to the store, fenced by the shard's epoch, and returns its result.
+// Sends a request to the store, fenced by the shard's token, and returns its result.
 let lastId = 0;
-function call(type, { partition, epoch }, request) {
-  send({ type, id: ++lastId, partition, epoch, ...request });
+function call(type, { partition, token }, request) {
+  send({ type, id: ++lastId, partition, token, ...request });
   return new Promise((resolve) => calls.set(lastId, resolve));
 }
 

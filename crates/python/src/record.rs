@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream, stream::BoxStream};
 use pyo3::{prelude::*, types::PyString};
 use quorate_client::{Call, Error, ResumeToken, WatchedChange, keys::records::Range};
-use quorate_core::{ClusterId, Key, KeyedRecord, RestoreEpoch, Revision, Versioned};
+use quorate_core::{Key, KeyedRecord, Revision, Versioned};
 use tokio::sync::Mutex;
 
 use crate::{error::CallError, face::CallAdapter, runtime::InRuntime, text::to_str};
@@ -177,7 +177,7 @@ impl Change {
     /// The resume token. Pass it as `since` to continue in a later watch.
     #[getter]
     fn token(&self) -> Option<String> {
-        self.token.map(write_token)
+        self.token.map(|token| token.to_string())
     }
 
     fn __repr__(&self) -> String {
@@ -191,23 +191,8 @@ impl Change {
     }
 }
 
-/// Encodes a resume token as text.
-fn write_token(token: ResumeToken) -> String {
-    let ResumeToken { cluster_id, restore_epoch, revision } = token;
-    format!("{:x}-{}-{}", cluster_id.get(), restore_epoch.get(), revision.get())
-}
-
-/// Parses the output of [`write_token`].
+/// Parses a resume token.
 pub(crate) fn read_token(text: &str) -> Result<ResumeToken, CallError> {
-    let mut parts = text.split('-');
-    let mut part = |radix| u64::from_str_radix(parts.next()?, radix).ok();
-    let read = (|| Some((part(16)?, part(10)?, part(10)?)))();
-    let (cluster_id, restore_epoch, revision) = read.ok_or_else(|| {
-        CallError::new("Rejected", format!("{text:?} is not a valid change token"))
-    })?;
-    Ok(ResumeToken {
-        cluster_id: ClusterId(cluster_id),
-        restore_epoch: RestoreEpoch(restore_epoch),
-        revision: Revision(revision),
-    })
+    ResumeToken::parse(text)
+        .ok_or_else(|| CallError::new("Rejected", format!("{text:?} is not a valid change token")))
 }

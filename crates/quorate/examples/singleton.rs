@@ -22,7 +22,7 @@ async fn sweep(
         sweeps += 1;
         // Fenced: the write fails once another copy can lead.
         counts.transaction_of(context.transaction()).put("sweeps", &sweeps).commit().await?;
-        println!("copy {copy} did sweep {sweeps} in epoch {}", context.epoch());
+        println!("copy {copy} did sweep {sweeps} with token {}", context.epoch().token());
         swept.send(copy).await?;
         tokio::time::sleep(Duration::from_millis(500)).await;
     }

@@ -333,7 +333,7 @@ impl Candidate {
         let (singleton, label) = (self.name.as_str(), self.clients.fenced.config().label.clone());
         let won = session.campaign_at(&election_prefix(singleton), label).await?;
         let leadership = leadership.insert(Arc::new(won));
-        tracing::info!(singleton, epoch = %leadership.epoch(), "starting the job");
+        tracing::info!(singleton, token = leadership.epoch().token(), "starting the job");
         let (client, session) = (self.clients.fenced.clone(), session.clone());
         let context = SingletonContext { client, session, leadership: leadership.clone(), notice };
         let ended = tokio::select! {

@@ -158,12 +158,13 @@ fn describe(what: &What) -> Option<String> {
         What::Cart(it) => operation(&it.call, &it.step),
         What::Logged(it) => operation(&it.call, &it.step),
         What::Program(ProgramEvent::Act { shard, epoch, .. }) => {
-            format!("act for shard {shard} in epoch {epoch}")
+            format!("act for shard {shard} with token {}", epoch.token())
         }
         What::Program(ProgramEvent::Registry { partition, now: Some(Shard { holder, .. }) }) => {
             match holder {
                 Some(holder) => {
-                    format!("{partition} belongs to {} in epoch {}", holder.name(), holder.epoch)
+                    let token = holder.epoch.token();
+                    format!("{partition} belongs to {} with token {token}", holder.name())
                 }
                 None => format!("{partition} has no owner"),
             }

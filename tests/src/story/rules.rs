@@ -3,6 +3,7 @@
 //! ```text
 //!   pid 4711, revision 7, epoch 0.7    any other number, but the same one wherever it is told again
 //!   token 7, or 7 in a column TOKEN    the same: it is a revision
+//!   --resume 11a7-0-5                  any other resume token, but the same one wherever it is told again
 //!   allocation gpus/7                  the same: its number is a revision
 //!   16 hex digits                      any others: a hash, an id
 //!   a line with such a hash            roles of members, and any numbers behind the first: a status;
@@ -32,6 +33,7 @@ pub(crate) struct Names(BTreeMap<(Sort, String), String>);
 enum Sort {
     Process,
     Revision,
+    ResumeToken,
 }
 
 impl Names {
@@ -66,10 +68,12 @@ impl Names {
         let is_status = told.iter().any(|word| is_hash(word));
         let leads = told.get(2).is_some_and(|word| *word == "leads,");
         let is_summary = matches!(told.first(), Some(&("saved" | "restored" | "recovered")));
+        let is_partition = matches!(told.get(1), Some(&("assigned" | "releasing")));
         let mut before = "";
         told.len() == shown.len()
             && told.iter().zip(shown.iter().copied()).enumerate().all(|(index, (told, shown))| {
                 let name = std::mem::replace(&mut before, told);
+                let name = if is_partition && index == 3 { "token" } else { name };
                 let free = (is_status && index > 0) || leads || (is_summary && index > 5);
                 *told == shown && !is_named(name, told)
                     || is_hash(told) && is_hash(shown)
@@ -111,6 +115,10 @@ impl Names {
         if told_end != shown_end {
             return false;
         }
+        if before == "--resume" {
+            self.0.insert((Sort::ResumeToken, told.to_owned()), shown.to_owned());
+            return true;
+        }
         if let ("allocation", Some(told), Some(shown)) =
             (before, told.split_once('/'), shown.split_once('/'))
         {
@@ -142,6 +150,9 @@ impl Names {
         let kills = told.starts_with("kill ");
         let mut before = "";
         let words = told.split(' ').map(|word| {
+            if let Some(known) = self.0.get(&(Sort::ResumeToken, word.to_owned())) {
+                return known.clone();
+            }
             let is_revision = ["token", "--from"].contains(&std::mem::replace(&mut before, word));
             let bare = word.trim_matches('\'');
             let sort = if kills { Sort::Process } else { Sort::Revision };

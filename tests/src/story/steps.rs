@@ -100,6 +100,12 @@ fn hidden(number: usize, line: &str) -> Vec<Step> {
             "seeds" => {
                 command(&terminal, &format!("quorate serve --config config/seeds/node{id}.toml"))
             }
+            "lose" => command(
+                "operator",
+                &format!(
+                    "find /var/lib/quorate/{id} -mindepth 1 -maxdepth 1 ! -name lost+found -exec rm -r {{}} +"
+                ),
+            ),
             "stop" => Step::new(number, &terminal, Some(Typed::Interrupt)),
             _ => panic!("line {number}: unknown step {verb}"),
         }

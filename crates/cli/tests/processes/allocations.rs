@@ -66,10 +66,11 @@ fn pools_are_created_shared_and_deleted() {
     assert_eq!((&ads["weight"], &ads["limit"]), (&json!(2), &json!({})));
     cluster.run(&["pool", "delete", "batch"]).fails(1, &["2 allocations"]);
     cluster.run(&["allocation", "release", &first, "--epoch", "0.1"]).fails(1, &["STALE_EPOCH"]);
-    cluster.run(&["allocation", "release", &first]).fails(1, &["may still be using", "--epoch"]);
+    cluster.run(&["allocation", "release", &first]).fails(1, &["may still be using", "--token"]);
+    cluster.run(&["allocation", "release", &first, "--token", "1"]).fails(1, &["STALE_EPOCH"]);
     let rows = cluster.json(&["allocation", "list"]);
-    let epoch = rows.iter().find_map(|row| row["epoch"].as_str()).unwrap();
-    cluster.run(&["allocation", "release", &first, "--epoch", epoch]).text(0);
+    let token = rows.iter().find_map(|row| row["token"].as_i64()).unwrap().to_string();
+    cluster.run(&["allocation", "release", &first, "--token", &token]).text(0);
     until_blocking("the second is granted", || {
         let rows = cluster.json(&["allocation", "list"]);
         rows.len() == 1 && rows[0]["state"] == "granted"

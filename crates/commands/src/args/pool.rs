@@ -255,8 +255,11 @@ pub(crate) enum AllocationCommand {
         /// Allocation, such as batch/17
         #[arg(value_name = "ID", value_parser = allocation)]
         id: AllocationId,
-        /// Release the allocation only if it was granted in this epoch; required for a granted raw request
-        #[arg(long, value_name = "EPOCH", value_parser = epoch)]
+        /// Release the allocation only if its grant has this fencing token; required for a granted raw request
+        #[arg(long, value_name = "TOKEN")]
+        token: Option<i64>,
+        /// The same, with the epoch that JSON output has
+        #[arg(long, value_name = "EPOCH", value_parser = epoch, conflicts_with = "token")]
         epoch: Option<Epoch>,
     },
 }
@@ -333,8 +336,9 @@ fn session(text: &str) -> Result<SessionId, String> {
 }
 
 fn epoch(text: &str) -> Result<Epoch, String> {
-    Epoch::parse(text)
-        .ok_or_else(|| "expected an epoch as shown by `allocation list`, such as 0.18".to_owned())
+    Epoch::parse(text).ok_or_else(|| {
+        "expected an epoch such as 0.18; for a fencing token, use --token".to_owned()
+    })
 }
 
 const CREATE_EXAMPLES: &str = "\
@@ -418,11 +422,11 @@ const RELEASE_EXAMPLES: &str = "\
 Allocations that a network requires for its partitions (`pool` in its policy) cannot be released
 here: change the network instead. An allocation in use, such as that of `pool run`, is revoked. It
 ends when its client has stopped. A granted raw request (`allocation request`) is freed immediately,
-so its holder must have stopped, and you must name its --epoch.
+so its holder must have stopped, and you must name its --token.
 
 Examples:
   quorate allocation release batch/17
-  quorate allocation release batch/17 --epoch 0.18";
+  quorate allocation release batch/17 --token 18";
 
 #[cfg(test)]
 mod tests {

@@ -85,7 +85,7 @@ to standard error. It must flush each reply. By the "type" of the line:
              if it has "standby", keep following the "owner", and repeat that field in replies
   cancelled  discard what you prepared
   gained     serve the partition, and fence writes to other systems with its "token"
-  leaving    finish and save, then reply {"type":"released","partition":"carts/7","epoch":"0.74"}
+  leaving    finish and save, then reply {"type":"released","partition":"carts/7","token":74}
   lost       stop immediately, then reply as to leaving
   overdue    the save takes too long: reply to its leaving now, with failed
   suspended  stop acting immediately, keep your state, and reply {"type":"suspended"}
@@ -100,14 +100,14 @@ With "reports":true in started, it replies to each gained with serving or failed
 it gets dial and hang_up. With "keeps_state":true, it gets overdue, suspended and resumed, and keeps
 its state through outages of the cluster. It may also send:
 
-  {"type":"serving","partition":"carts/7","epoch":"0.74"}
-  {"type":"failed","partition":"carts/7","epoch":"0.74","error":"disk full"}
+  {"type":"serving","partition":"carts/7","token":74}
+  {"type":"failed","partition":"carts/7","token":74,"error":"disk full"}
   {"type":"unready","partition":"carts/7","standby":"0.90"}
-  {"type":"unready","partition":"carts/7","epoch":"0.74","worker":"carts.b"}
+  {"type":"unready","partition":"carts/7","token":74,"worker":"carts.b"}
   {"type":"load","partition":"carts/7","load":0.8}
-  {"type":"link","to":"w2","epoch":"0.81","up":false,"error":"connection refused"}
-  {"type":"get","id":1,"partition":"carts/7","epoch":"0.74","key":"k"}
-  {"type":"transaction","id":2,"partition":"carts/7","epoch":"0.74","success":[...]}
+  {"type":"link","to":"w2","token":81,"up":false,"error":"connection refused"}
+  {"type":"get","id":1,"partition":"carts/7","token":74,"key":"k"}
+  {"type":"transaction","id":2,"partition":"carts/7","token":74,"success":[...]}
 
 A program that does not reply in time is killed before its partitions are granted to another, even
 if the sidecar hangs or is killed. Ctrl-C and SIGTERM hand the partitions off; a second one kills.

@@ -1,6 +1,7 @@
 //! Arguments of `watch`.
 
 use clap::Args;
+use quorate_client::ResumeToken;
 use quorate_core::{Kind, Name, PartitionId, Revision};
 
 use super::{Selection, values};
@@ -16,6 +17,9 @@ pub(crate) struct Watch {
     /// Start with the changes of this revision [default: only new changes]
     #[arg(long, value_name = "REV", value_parser = values::revision, conflicts_with = "snapshot")]
     pub(crate) from: Option<Revision>,
+    /// Continue where an earlier watch ended, with the resume token that it printed
+    #[arg(long, value_name = "TOKEN", value_parser = resume_token, conflicts_with_all = ["from", "snapshot"])]
+    pub(crate) resume: Option<ResumeToken>,
     /// Print all current records first, then new changes
     #[arg(long)]
     pub(crate) snapshot: bool,
@@ -58,6 +62,12 @@ impl Watch {
     }
 }
 
+fn resume_token(text: &str) -> Result<ResumeToken, String> {
+    ResumeToken::parse(text).ok_or_else(|| {
+        "expected the resume token that a watch printed when it ended, such as 11a792ad3fc54a-0-5".to_owned()
+    })
+}
+
 /// Whether a list is followed.
 #[derive(Debug, Clone, Copy, Args)]
 pub(crate) struct Follow {
@@ -70,6 +80,9 @@ const EXAMPLES: &str = "\
 Runs until Ctrl-C. If the coordinator fails, the watch continues at another one without missing
 or repeating a change. If you give several filters, a change must match all of them.
 
+When it ends, it prints a resume token on standard error. With that and the same filters, --resume
+continues with the next change. Unlike a revision, the token is refused by any other cluster.
+
 JSON output has one line per revision, and progress lines: all matching changes up to their
 revision were printed.
 
@@ -78,5 +91,6 @@ Examples:
   quorate watch config/mode
   quorate watch --snapshot --kind network,partition
   quorate watch --from 1 --prefix config/ --output json
+  quorate watch --resume 11a792ad3fc54a-0-5 --prefix config/
   quorate watch --network pipeline --previous
   quorate watch --snapshot --worker w1 --kind partition,allocation,connection,link";

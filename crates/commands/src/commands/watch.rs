@@ -3,7 +3,9 @@
 use std::num::NonZeroU64;
 
 use anyhow::Result;
-use quorate_client::{Error, Reason, Start, WatchEvent, WatchOptions, internal::filter_problem};
+use quorate_client::{
+    Error, Reason, ResumeToken, Start, WatchEvent, WatchOptions, internal::filter_problem,
+};
 use quorate_core::{Filter, Kind};
 use quorate_json::changes::Step;
 
@@ -14,6 +16,17 @@ use crate::{
     failure::Failure,
     output::{events::lines, note},
 };
+
+/// The position after the last change that was printed. It is reported when dropped, because a stop signal drops the command.
+struct ResumeNote(Option<ResumeToken>);
+
+impl Drop for ResumeNote {
+    fn drop(&mut self) {
+        if let Some(token) = self.0 {
+            note(&format!("to continue from here, add --resume {token}"));
+        }
+    }
+}
 
 /// Prints the changes, until `--count` is reached or the stream fails.
 pub(super) async fn run(context: &Context, mut args: Watch) -> Result<()> {
@@ -28,6 +41,7 @@ pub(super) async fn run(context: &Context, mut args: Watch) -> Result<()> {
     }
     let is_of_all_kinds = args.kind.is_empty() && !prefix.is_empty();
     let mut internal_keys = InternalKeys::new(context, args.internal, &prefix);
+    let resumed = args.resume;
     let options = options(context, args, prefix.clone());
     if let Some(problem) = filter_problem(&options.filter) {
         if !can_match(&options.filter) {
@@ -38,17 +52,29 @@ pub(super) async fn run(context: &Context, mut args: Watch) -> Result<()> {
     }
 
     let mut watch = context.client()?.watch(options);
+    let mut resume = ResumeNote(resumed);
     let mut seen = 0;
     loop {
         let mut event = match watch.next().await {
             Ok(event) => event,
-            Err(error) => return end(context, &error, is_of_all_kinds),
+            Err(error) => {
+                if matches!(error.reason(), Some(Reason::Compacted | Reason::WrongCluster)) {
+                    resume.0 = None;
+                }
+                return end(context, &error, is_of_all_kinds);
+            }
         };
-        if is_exact && !keep_only(&mut event, &prefix) || !internal_keys.hide(&mut event) {
-            continue;
+
+        // If the output fails, it is unknown which changes its reader has got.
+        resume.0 = None;
+        let is_shown =
+            (!is_exact || keep_only(&mut event, &prefix)) && internal_keys.hide(&mut event);
+        if is_shown {
+            show(context, &Step::from(&event))?;
+            seen += u64::from(matches!(event, WatchEvent::Changes { .. }));
         }
-        show(context, &Step::from(&event))?;
-        seen += u64::from(matches!(event, WatchEvent::Changes { .. }));
+        resume.0 = watch.token();
+
         if count.is_some_and(|count| seen >= count.get()) {
             return Ok(());
         }
@@ -78,10 +104,11 @@ fn keep_only(event: &mut WatchEvent, key: &str) -> bool {
 }
 
 fn options(context: &Context, args: Watch, prefix: String) -> WatchOptions {
-    let start = match (args.from, args.snapshot) {
-        (Some(revision), _) => Start::From(revision),
-        (None, true) => Start::Snapshot,
-        (None, false) => Start::Now,
+    let start = match (args.resume, args.from) {
+        (Some(token), _) => Start::Resume(token),
+        (None, Some(revision)) => Start::From(revision),
+        (None, None) if args.snapshot => Start::Snapshot,
+        (None, None) => Start::Now,
     };
     WatchOptions {
         start,

@@ -49,11 +49,11 @@ impl Event {
     /// Formats the event as a human-readable line.
     pub(super) fn line(&self) -> String {
         match self {
-            Self::PartitionLost(Grant { partition, worker, epoch, .. }) => {
-                format!("worker {worker} lost partition {partition}: epoch {epoch} is fenced out")
+            Self::PartitionLost(Grant { partition, worker, token, .. }) => {
+                format!("worker {worker} lost partition {partition}: token {token} is fenced out")
             }
-            Self::PartitionGranted(Grant { partition, worker, epoch, .. }) => {
-                format!("worker {worker} owns partition {partition} in epoch {epoch}")
+            Self::PartitionGranted(Grant { partition, worker, token, .. }) => {
+                format!("worker {worker} owns partition {partition} with token {token}")
             }
         }
     }

@@ -64,8 +64,9 @@ pub(crate) fn text_of(row: &ConnectionRow) -> String {
         for (what, at) in times.into_iter().filter_map(|(what, at)| Some((what, at?))) {
             let _ = write!(text, ", {what} {at} ms");
         }
-        let epochs = [&status.from_epoch, &status.to_epoch].map(|it| text::or_dash(it.as_deref()));
-        let _ = write!(text, "\nepochs: {} -> {}", epochs[0], epochs[1]);
+        let [from, to] =
+            [&status.from_epoch, &status.to_epoch].map(|it| text::token(it.as_deref()));
+        let _ = write!(text, "\ntokens: {from} -> {to}");
         let _ = write!(text, "\nattempts: {}", status.attempts);
         if let Some(error) = &status.error {
             let _ = write!(text, "\nlast error: {}", text::cell(error.as_bytes()));
@@ -136,7 +137,7 @@ mod tests {
         assert_eq!(
             text_of(&row),
             "connection net/0->net/1: broken, since 1000 ms, retried at 3000 ms\n\
-             epochs: 0.6 -> 0.7\nattempts: 2\nlast error: reset\n\
+             tokens: 6 -> 7\nattempts: 2\nlast error: reset\n\
              edge: p1->p2, 10 bytes/s\nattempts_max: 5"
         );
     }

@@ -96,7 +96,8 @@ fn partition_summary(id: Option<&PartitionId>, partition: &quorate_core::Partiti
     let ids: Vec<_> = partition.processes.iter().map(|it| it.id.as_str()).collect();
     let mut summary = if is_shard { "shard".to_owned() } else { text::shorten(&ids.join(" ")) };
     if let Some((owner, epoch)) = partition.owner.as_ref().zip(partition.epoch) {
-        summary += &format!(", {} on {} in epoch {epoch}", partition.state, owner.worker);
+        let token = epoch.token();
+        summary += &format!(", {} on {} with token {token}", partition.state, owner.worker);
     } else if partition.epoch.is_some() {
         summary += ", no owner";
     }

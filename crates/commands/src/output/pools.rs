@@ -77,11 +77,11 @@ impl Row for AllocationRow {
         Left("STATE"),
         Left("TENANT"),
         Left("OWNER"),
-        Left("EPOCH"),
+        Left("TOKEN"),
         Right("PRIORITY"),
         Text("AMOUNT"),
     ];
-    const SPARE: &'static [&'static str] = &["PRIORITY", "EPOCH"];
+    const SPARE: &'static [&'static str] = &["PRIORITY", "TOKEN"];
 
     fn cells(&self) -> Vec<String> {
         vec![
@@ -89,7 +89,7 @@ impl Row for AllocationRow {
             self.state.to_owned(),
             self.tenant.clone(),
             if self.required { format!("{} (required)", self.owner) } else { self.owner.clone() },
-            text::or_dash(self.epoch.as_deref()),
+            text::token(self.epoch.as_deref()),
             self.priority.to_string(),
             demand(&self.amount),
         ]

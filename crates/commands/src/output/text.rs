@@ -28,6 +28,12 @@ pub(crate) fn shorten(text: &str) -> String {
     format!("{head}…")
 }
 
+/// Formats the fencing token of a row's epoch, or a dash.
+pub(crate) fn token(epoch: Option<&str>) -> String {
+    let token = epoch.and_then(quorate_core::Epoch::parse).map(|epoch| epoch.token().to_string());
+    or_dash(token.as_deref())
+}
+
 /// Formats a number with its noun: `1 key`, `2 keys`, `2 processes`.
 pub(crate) fn count(number: u64, noun: &str) -> String {
     let ending = match number {

@@ -127,14 +127,14 @@ impl WorkerEvent {
                 let session = format!("session {session}, TTL {ttl_ms} ms");
                 format!("worker {worker} registered with {session}, pid {pid}")
             }
-            Self::Assigned { partition, epoch, .. } => {
-                format!("assigned {partition} epoch {epoch}")
+            Self::Assigned { partition, token, .. } => {
+                format!("assigned {partition} token {token}")
             }
-            Self::Releasing { partition, epoch, .. } => {
-                format!("releasing {partition} epoch {epoch}")
+            Self::Releasing { partition, token, .. } => {
+                format!("releasing {partition} token {token}")
             }
-            Self::Released { partition, epoch, .. } => {
-                format!("released {partition} epoch {epoch}")
+            Self::Released { partition, token, .. } => {
+                format!("released {partition} token {token}")
             }
             Self::Valid { .. } => return None,
             Self::Leaving { .. } => "leaving".to_owned(),
@@ -177,6 +177,6 @@ mod tests {
         let json =
             r#"{"type":"assigned","partition":"net/0","epoch":"1.9","token":1000009,"boot_ms":12}"#;
         assert_eq!(serde_json::to_string(&event).unwrap(), json);
-        assert_eq!(event.line().as_deref(), Some("assigned net/0 epoch 1.9"));
+        assert_eq!(event.line().as_deref(), Some("assigned net/0 token 1000009"));
     }
 }

@@ -29,6 +29,27 @@ pub struct ResumeToken {
     pub revision: Revision,
 }
 
+impl ResumeToken {
+    /// Parses the text that `Display` writes. Returns `None` if `text` is no resume token.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
+        let (cluster_id, rest) = text.split_once('-')?;
+        let (restore_epoch, revision) = rest.split_once('-')?;
+        Some(Self {
+            cluster_id: ClusterId(u64::from_str_radix(cluster_id, 16).ok()?),
+            restore_epoch: RestoreEpoch(restore_epoch.parse().ok()?),
+            revision: Revision(revision.parse().ok()?),
+        })
+    }
+}
+
+/// The text that `quorate watch` and the Python library use.
+impl std::fmt::Display for ResumeToken {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{:x}-{}-{}", self.cluster_id.get(), self.restore_epoch, self.revision)
+    }
+}
+
 impl From<ResumeToken> for v1::ResumeToken {
     fn from(token: ResumeToken) -> Self {
         Self {

@@ -76,7 +76,6 @@ function describe({ route, record, load }) {
     Owner: owner ? el("a", { href: partitionsAddress({ worker: owner.worker }) }, owner.worker) : "none",
     Address: owner?.address,
     "Fencing token": owner && route.token,
-    Epoch: owner && route.epoch,
     "Moving to": route.moving_to,
     Standbys: standbyNames(route),
     "Given back by": route.failed_on,

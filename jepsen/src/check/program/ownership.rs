@@ -139,8 +139,10 @@ fn check_acts(service: &Service) -> Vec<Finding> {
     // An interrupted run can end before the registry has reported a grant.
     for (epoch, shards) in service.acts.iter().filter(|_| service.recovered.is_some()) {
         for (shard, acts) in shards.iter().filter(|(it, _)| !granted.contains(&(*epoch, it))) {
-            let message =
-                format!("a copy acted for shard {shard} in epoch {epoch}, which was never granted");
+            let message = format!(
+                "a copy acted for shard {shard} with token {}, which was never granted",
+                epoch.token()
+            );
             findings
                 .push(Finding::invalid(Check::Ownership, message).shown_by([acts[0].logged.index]));
         }

@@ -12,6 +12,7 @@ fn changes_are_followed() {
     }
     cluster.run(&["kv", "delete", "a/1"]).text(0);
     history(&cluster);
+    resumed(&cluster);
     snapshot(&cluster);
     refused(&cluster);
     from_now_on(&cluster);
@@ -41,6 +42,18 @@ fn history(cluster: &Cluster) {
         json!([{"kind": "entry", "key": "a/1", "op": "delete", "created": false, "value": null,
                 "previous": "uno"}])
     );
+}
+
+fn resumed(cluster: &Cluster) {
+    let first = cluster.run(&["watch", "--from", "2", "--prefix", "a/", "--count", "1"]);
+    let token = first.stderr.split_whitespace().last().unwrap();
+    let next = cluster.run(&["watch", "--resume", token, "--prefix", "a/", "--count", "1"]);
+    assert_eq!(next.text(0), "       4  ~ entry      a/1  uno\n");
+
+    let foreign = cluster.run(&["watch", "--resume", "1-0-2"]);
+    foreign.fails(1, &["WRONG_CLUSTER"]);
+    assert!(!foreign.stderr.contains("--resume"), "{foreign:?}");
+    cluster.run(&["watch", "--resume", "2"]).fails(2, &["expected the resume token"]);
 }
 
 fn snapshot(cluster: &Cluster) {

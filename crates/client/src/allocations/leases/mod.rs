@@ -3,7 +3,7 @@
 //! ```no_run
 //! # async fn example(client: quorate_client::Client) -> Result<(), Box<dyn std::error::Error>> {
 //! let grant = client.pool("gpus").acquire([("gpu", 2)]).tenant("train").await?;
-//! println!("cards {:?}, epoch {}", grant.units("gpu"), grant.epoch());
+//! println!("cards {:?}, token {}", grant.units("gpu"), grant.epoch().token());
 //! tokio::select! {
 //!     _ = tokio::signal::ctrl_c() => {}
 //!     notice = grant.revoked() => println!("save and stop within {:?}", notice.remaining()),

@@ -50,7 +50,7 @@ impl Session {
     ///
     /// let session = client.open_session(SessionOptions::default()).await?;
     /// let leadership = session.campaign_at("elections/scheduler", "10.0.0.7:9000").await?;
-    /// println!("leading in epoch {}", leadership.epoch());
+    /// println!("leading with token {}", leadership.epoch().token());
     /// println!("not any more: {:?}", leadership.lost().await);
     /// # Ok(())
     /// # }

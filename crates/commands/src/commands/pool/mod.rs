@@ -47,7 +47,11 @@ pub(super) async fn run_allocation(context: &Context, command: AllocationCommand
         }
         AllocationCommand::List { pool, .. } => list_allocations(context, pool.as_ref()).await,
         AllocationCommand::Request(args) => request(context, args).await,
-        AllocationCommand::Release { id, epoch } => release(context, &id, epoch).await,
+        AllocationCommand::Release { id, token: Some(token), .. } => {
+            let epoch = epoch_of_token(context, &id, token).await?;
+            release(context, &id, Some(epoch)).await
+        }
+        AllocationCommand::Release { id, epoch, .. } => release(context, &id, epoch).await,
     }
 }
 
@@ -145,9 +149,24 @@ async fn refuse_if_in_use(
     }
     let message = format!("session {} may still be using allocation {id}", grant.session);
     let hint = format!(
-        "if it has stopped, add --epoch {}; otherwise run `quorate session evict {}`",
-        grant.epoch, grant.session
+        "if it has stopped, add --token {}; otherwise run `quorate session evict {}`",
+        grant.epoch.token(),
+        grant.session
     );
+    Err(crate::failure::Failure::rejected(message).hint(hint).into())
+}
+
+/// Returns the epoch of the allocation's grant, if that has this fencing token.
+async fn epoch_of_token(context: &Context, id: &AllocationId, token: i64) -> Result<Epoch> {
+    let found = context.client()?.get(Key::allocation(id)).await;
+    let found = found.map_err(|error| context.explain(&error))?.value;
+    if let Some(Record::Allocation(allocation)) = found.as_ref().map(|found| &found.value)
+        && let Some(grant) = allocation.grant().filter(|grant| grant.epoch.token() == token)
+    {
+        return Ok(grant.epoch);
+    }
+    let message = format!("allocation {id} is not granted with token {token} [STALE_EPOCH]");
+    let hint = "`quorate allocation list` shows the current grants";
     Err(crate::failure::Failure::rejected(message).hint(hint).into())
 }
 

@@ -8,7 +8,7 @@ use quorate_client::{
 };
 use quorate_core::{ConnectionObservation, Epoch, LinkId, Name, SessionId, internal::link::broken};
 
-use super::protocol::{Event, LinkLine, parse_epoch};
+use super::protocol::{Event, LinkLine};
 
 /// The links of a program that keeps its own connections.
 pub(super) struct Links {
@@ -55,7 +55,12 @@ impl Links {
                 }
                 if former.remove(&id.to) != Some(link.epoch) {
                     let (address, epoch) = (link.to.address.clone(), link.epoch.to_string());
-                    events.push(Event::Dial { to: id.to.to_string(), address, epoch });
+                    events.push(Event::Dial {
+                        to: id.to.to_string(),
+                        address,
+                        epoch,
+                        token: link.epoch.token(),
+                    });
                 }
                 self.told.insert(id.to, link.epoch);
             }
@@ -66,7 +71,7 @@ impl Links {
     /// Handles `link`. The error is a message for the program's author.
     pub(super) fn observe(
         &self,
-        LinkLine { from, to, epoch, up, error }: LinkLine,
+        LinkLine { from, to, assignment, up, error }: LinkLine,
     ) -> Result<(), String> {
         let name = |text: &str| Name::new(text).map_err(|error| error.to_string());
         let id = match (from, to) {
@@ -87,7 +92,8 @@ impl Links {
             (true, Some(_)) => return Err("a link that is `up` has no `error`".to_owned()),
             (false, error) => broken(&error.unwrap_or_default()),
         };
-        let epoch = epoch.as_deref().map(parse_epoch).transpose()?;
+        let links = self.keeper.as_ref().map(|(_, keeper)| keeper.links()).unwrap_or_default();
+        let epoch = assignment.epoch(links.get(&id).map(|link| link.epoch))?;
         if let Some((_, keeper)) = &self.keeper {
             keeper.observe(&id, epoch, seen);
         }

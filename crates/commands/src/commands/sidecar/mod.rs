@@ -39,7 +39,7 @@ use self::{
     former_owners::FormerOwners,
     links::Links,
     program::{Activity, Program},
-    protocol::{Event, Reply, Request, parse_epoch, partition_id},
+    protocol::{Event, Reply, Request, partition_id},
     store::{Call, Store},
     worker::{Worker, idle_deadline},
 };
@@ -235,7 +235,7 @@ impl Sidecar<'_> {
             Some(worker) => worker
                 .reconcile(&mut self.program, self.former_owners.as_ref())
                 .map_err(|(id, epoch)| {
-                    let reply = format!("`released` for {id} in epoch {epoch}");
+                    let reply = format!("`released` for {id} with token {}", epoch.token());
                     overdue(&reply, self.args.step_timeout(), "--handoff-timeout")
                 })?,
             None => self.program.extend(idle_deadline(self.args.ttl)),
@@ -349,19 +349,25 @@ impl Sidecar<'_> {
             (Reply::Ready { partition, standby }, _, Some(worker)) => {
                 worker.ready(&id(&partition)?, standby.as_deref())
             }
-            (Reply::Unready { partition, epoch, worker: standby }, _, Some(worker)) => {
-                let epoch = epoch.as_deref().map(parse_epoch).transpose()?;
-                worker.unready(&id(&partition)?, epoch, standby.as_deref())?;
+            (Reply::Unready { partition, assignment, worker: standby }, _, Some(worker)) => {
+                let id = id(&partition)?;
+                let epoch = assignment.epoch(worker.holder.lifecycle.epoch_of(&id))?;
+                worker.unready(&id, epoch, standby.as_deref())?;
             }
-            (Reply::Serving { partition, epoch }, _, Some(worker)) => {
-                worker.holder.lifecycle.loaded(&id(&partition)?, parse_epoch(&epoch)?, now);
+            (Reply::Serving { partition, assignment }, _, Some(worker)) => {
+                let id = id(&partition)?;
+                let epoch = assignment.required(worker.holder.lifecycle.epoch_of(&id))?;
+                worker.holder.lifecycle.loaded(&id, epoch, now);
             }
-            (Reply::Failed { partition, epoch, error }, _, Some(worker)) => {
-                let epoch = epoch.as_deref().map(parse_epoch).transpose()?;
-                worker.failed(&id(&partition)?, epoch, &error)?;
+            (Reply::Failed { partition, assignment, error }, _, Some(worker)) => {
+                let id = id(&partition)?;
+                let epoch = assignment.epoch(worker.holder.lifecycle.epoch_of(&id))?;
+                worker.failed(&id, epoch, &error)?;
             }
-            (Reply::Released { partition, epoch }, _, Some(worker)) => {
-                worker.released(&id(&partition)?, parse_epoch(&epoch)?)?;
+            (Reply::Released { partition, assignment }, _, Some(worker)) => {
+                let id = id(&partition)?;
+                let epoch = assignment.required(worker.holder.lifecycle.epoch_of(&id))?;
+                worker.released(&id, epoch)?;
             }
             (Reply::Load { partition, load }, _, Some(worker)) => {
                 worker.set_load(&id(&partition)?, load);

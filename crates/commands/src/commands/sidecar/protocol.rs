@@ -7,7 +7,9 @@ use quorate_client::{
     IncomingPartition,
     internal::{following, incoming_counts},
 };
-use quorate_core::{Epoch, Name, PartitionId, PlacedProcess, internal::shard_set::lineage};
+use quorate_core::{
+    Epoch, Name, PartitionId, PlacedProcess, RestoreEpoch, Revision, internal::shard_set::lineage,
+};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -43,6 +45,7 @@ pub(super) enum Event {
         to: String,
         address: String,
         epoch: String,
+        token: i64,
     },
     HangUp {
         to: String,
@@ -194,12 +197,14 @@ pub(super) enum Reply {
     },
     Unready {
         partition: String,
-        epoch: Option<String>,
+        #[serde(flatten)]
+        assignment: Assignment,
         worker: Option<String>,
     },
     Released {
         partition: String,
-        epoch: String,
+        #[serde(flatten)]
+        assignment: Assignment,
     },
     Load {
         partition: String,
@@ -207,11 +212,13 @@ pub(super) enum Reply {
     },
     Serving {
         partition: String,
-        epoch: String,
+        #[serde(flatten)]
+        assignment: Assignment,
     },
     Failed {
         partition: String,
-        epoch: Option<String>,
+        #[serde(flatten)]
+        assignment: Assignment,
         error: String,
     },
     Link(LinkLine),
@@ -219,12 +226,45 @@ pub(super) enum Reply {
     Transaction(Request),
 }
 
+/// Which assignment of a partition or link a line is about: the `token` or the `epoch` of its event.
+#[derive(Debug, Deserialize)]
+pub(super) struct Assignment {
+    epoch: Option<String>,
+    token: Option<Value>,
+}
+
+impl Assignment {
+    /// Returns the epoch that the line names, if it names one. `current` is the latest that the program was told.
+    /// The error is a message for the program's author.
+    pub(super) fn epoch(&self, current: Option<Epoch>) -> Result<Option<Epoch>, String> {
+        if let Some(epoch) = &self.epoch {
+            return parse_epoch(epoch).map(Some);
+        }
+        let Some(token) = &self.token else { return Ok(None) };
+        let revision = token.as_u64().ok_or("`token` must be that of the event, such as 74")?;
+        if current.is_some_and(|current| *token == current.token()) {
+            return Ok(current);
+        }
+
+        // A token does not say in which restore epoch it was granted. Any earlier assignment is ignored alike.
+        let revision = current
+            .map_or(revision, |current| revision.min(current.revision.get().saturating_sub(1)));
+        Ok(Some(Epoch { restore: RestoreEpoch(0), revision: Revision(revision) }))
+    }
+
+    /// Like [`Self::epoch`], for a line that must name one.
+    pub(super) fn required(&self, current: Option<Epoch>) -> Result<Epoch, String> {
+        self.epoch(current)?.ok_or_else(|| "missing field `token`".to_owned())
+    }
+}
+
 /// What the program observes of the link to or from another worker.
 #[derive(Debug, Deserialize)]
 pub(super) struct LinkLine {
     pub(super) from: Option<String>,
     pub(super) to: Option<String>,
-    pub(super) epoch: Option<String>,
+    #[serde(flatten)]
+    pub(super) assignment: Assignment,
     pub(super) up: bool,
     pub(super) error: Option<String>,
 }

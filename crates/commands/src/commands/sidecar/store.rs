@@ -187,7 +187,10 @@ impl Failed {
     }
 
     fn stale(id: &PartitionId, epoch: Epoch) -> Self {
-        Self::refused(Reason::StaleEpoch, &format!("{id} is not yours in epoch {epoch}"))
+        Self::refused(
+            Reason::StaleEpoch,
+            &format!("{id} is not yours with token {}", epoch.token()),
+        )
     }
 }
 

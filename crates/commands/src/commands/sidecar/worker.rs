@@ -299,7 +299,7 @@ impl Worker {
             (None, None) => self.holder.lifecycle.fell_behind(id),
             _ => {
                 return Err(
-                    "an owner's `unready` needs its `epoch` and the standby's `worker`".to_owned()
+                    "an owner's `unready` needs its `token` and the standby's `worker`".to_owned()
                 );
             }
         }
@@ -323,7 +323,7 @@ impl Worker {
                 self.holder.lifecycle.failed(id, epoch, &error, Instant::now());
             }
             None if self.latest.contains_key(id) => {
-                return Err(format!("{id} is yours: `failed` needs its `epoch`"));
+                return Err(format!("{id} is yours: `failed` needs its `token`"));
             }
             None => self.holder.lifecycle.preload_failed(id, &error),
         }

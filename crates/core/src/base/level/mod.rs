@@ -216,6 +216,8 @@ pub(crate) const WITH_SERVING_DRAINS: Level = Level(12);
 pub(crate) const WITH_UNOWNED_EPOCHS: Level = Level(13);
 /// From this level, a setting that is not set has the same default in every cluster, however that was founded.
 pub(crate) const WITH_COMMON_DEFAULTS: Level = Level(13);
+/// From this level, the rejection of a partition's stale epoch names fencing tokens. Sessions store their rejections.
+pub(crate) const WITH_TOKENS_IN_REJECTIONS: Level = Level(13);
 /// From this level, a session can be protected from other clients, and can name the file lock that proves its holder's death.
 pub(crate) const WITH_PROTECTED_SESSIONS: Level = Level(13);
 /// From this level, the grant of a raw request lasts until its holder has let go, like that of a lease.

@@ -228,6 +228,9 @@ pub(crate) fn guard(draft: &Draft<'_>, id: &PartitionId, epoch: Epoch) -> Result
         return Ok(());
     }
 
+    if draft.state().level() >= crate::base::level::WITH_TOKENS_IN_REJECTIONS {
+        return Err(stale_token(id, current, epoch.token()));
+    }
     let now = current.map_or("has no owner".to_owned(), |now| format!("is owned in epoch {now}"));
     let message = format!("partition {id} {now}, not in epoch {epoch}");
     Err(Rejection::new(Reason::StaleEpoch, message))
@@ -239,12 +242,19 @@ pub(crate) fn guard_token(
     id: &PartitionId,
     token: i64,
 ) -> Result<(), Rejection> {
-    let message = match current_epoch(draft, id).map(Epoch::token) {
-        Some(current) if current == token => return Ok(()),
+    let current = current_epoch(draft, id);
+    if current.map(Epoch::token) == Some(token) {
+        return Ok(());
+    }
+    Err(stale_token(id, current, token))
+}
+
+fn stale_token(id: &PartitionId, current: Option<Epoch>, token: i64) -> Rejection {
+    let message = match current.map(Epoch::token) {
         Some(current) => format!("partition {id} is owned with token {current}, not {token}"),
         None => format!("partition {id} has no owner, so token {token} is stale"),
     };
-    Err(Rejection::new(Reason::StaleEpoch, message))
+    Rejection::new(Reason::StaleEpoch, message)
 }
 
 fn current_epoch(draft: &Draft<'_>, id: &PartitionId) -> Option<Epoch> {

@@ -61,8 +61,9 @@ fn a_shard_is_prepared_handed_off_and_followed() {
     b.reply("ready", prepare);
     let leaving = a.receives("leaving");
     a.reply("released", json!({"partition": "s/0", "epoch": "0.1"}));
+    a.reply("released", json!({"partition": "s/0", "token": 1}));
     assert_eq!(partition(&cluster)["state"], "releasing");
-    a.reply("released", leaving);
+    a.reply("released", json!({"partition": "s/0", "token": leaving["token"]}));
     let (gained, row) = (b.next(), partition(&cluster));
     let (epoch, token) = (&row["epoch"], &row["token"]);
     assert_eq!(
@@ -180,7 +181,7 @@ fn malformed_lines_get_errors_and_change_nothing() {
         (b"{}", "missing field `type`"),
         (br#"{"type":"release"}"#, "expected one of `started`"),
         (br#"{"type":"started"}"#, "sent before"),
-        (br#"{"type":"released","partition":"s/0"}"#, "missing field `epoch`"),
+        (br#"{"type":"released","partition":"s/0"}"#, "missing field `token`"),
         (br#"{"type":"released","partition":"s/0","epoch":"7"}"#, "`epoch` must be"),
         (br#"{"type":"ready","partition":"other/0"}"#, "`partition` must be"),
         (br#"{"type":"load","partition":"s/0","load":80}"#, "from 0 to 1"),
@@ -208,7 +209,7 @@ fn state_that_cannot_be_saved_is_kept_in_a_drain_and_reported_as_lost_in_a_stop(
     let mut a = Scripted::start(&cluster, "s --shards 1 --name a --ttl 90s --handoff-timeout 3s");
     let mut failed = a.receives("gained");
     a.reply("failed", json!({"partition": "s/0", "error": "disk full"}));
-    assert_eq!(a.receives("error")["message"], "s/0 is yours: `failed` needs its `epoch`");
+    assert_eq!(a.receives("error")["message"], "s/0 is yours: `failed` needs its `token`");
 
     operate(&cluster, "worker drain s.a");
     failed["error"] = "disk full".into();
