@@ -1,7 +1,8 @@
 //! The registry of components that a worker can run.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_client::access::security::Security;
 use serde_json::Value;
 
 use crate::{
@@ -13,7 +14,11 @@ use crate::{
 
 /// The components that a worker can run, by the names that networks use for them.
 #[derive(Debug, Clone, Default)]
-pub struct Components(BTreeMap<String, Component>);
+pub struct Components {
+    by_name: BTreeMap<String, Component>,
+    /// The environment variables that commands do not inherit.
+    pub(crate) secret_variables: BTreeSet<String>,
+}
 
 #[derive(Debug, Clone)]
 pub(crate) enum Component {
@@ -24,7 +29,7 @@ pub(crate) enum Component {
 /// Sets how the instances of the process `name` run. Does nothing for a source or an unknown name.
 #[must_use]
 pub fn hosted(mut components: Components, name: &str, hosting: Hosting) -> Components {
-    if let Some(Component::Process(maker)) = components.0.get_mut(name) {
+    if let Some(Component::Process(maker)) = components.by_name.get_mut(name) {
         maker.hosting = Some(hosting);
     }
     components
@@ -49,7 +54,7 @@ impl Components {
         name: impl Into<String>,
         make: impl Fn(&Value) -> P + Send + Sync + 'static,
     ) -> Self {
-        self.0.insert(name.into(), Component::Process(ProcessMaker::new(make)));
+        self.by_name.insert(name.into(), Component::Process(ProcessMaker::new(make)));
         self
     }
 
@@ -91,21 +96,32 @@ impl Components {
     }
 
     pub(crate) fn with_source(mut self, name: String, maker: SourceMaker) -> Self {
-        self.0.insert(name, Component::Source(maker));
+        self.by_name.insert(name, Component::Source(maker));
         self
     }
 
     pub(crate) fn with_maker(mut self, name: String, maker: ProcessMaker) -> Self {
-        self.0.insert(name, Component::Process(maker));
+        self.by_name.insert(name, Component::Process(maker));
         self
     }
 
     /// Returns the names of all components.
     pub fn names(&self) -> impl Iterator<Item = &str> {
-        self.0.keys().map(String::as_str)
+        self.by_name.keys().map(String::as_str)
+    }
+
+    /// Checks that no source would open a port to anyone, unless the user has chosen that.
+    pub(crate) fn check_ports(&self, security: &Security) -> Result<(), String> {
+        for (name, component) in &self.by_name {
+            if let Component::Source(SourceMaker { port: Some((address, server)), .. }) = component
+            {
+                server.check(*address, security).map_err(|why| format!("[{name}] {why}"))?;
+            }
+        }
+        Ok(())
     }
 
     pub(crate) fn get(&self, name: &str) -> Option<&Component> {
-        self.0.get(name)
+        self.by_name.get(name)
     }
 }

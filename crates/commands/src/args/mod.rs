@@ -68,7 +68,7 @@ pub(crate) use self::{
     state::{NetworkRename, NetworkReset, NetworkRewind},
     values::endpoint,
     watch::{Follow, Watch},
-    worker::{DeclaredWorker, WorkerCommand, WorkerDrain, WorkerRegister, WorkerRun},
+    worker::{DeclaredWorker, WorkerCommand, WorkerDrain, WorkerPort, WorkerRegister, WorkerRun},
 };
 use crate::output::Format;
 

@@ -2,7 +2,7 @@
 
 use std::{net::SocketAddr, path::PathBuf, time::Duration};
 
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, ValueEnum};
 use quorate_core::{Name, Resources};
 use quorate_worker::WorkerLimits;
 
@@ -135,6 +135,10 @@ pub(crate) struct WorkerRun {
     /// certificate to serve with, as `certificate worker` makes them]
     #[arg(long, value_name = "true|false")]
     pub(crate) secure_links: Option<bool>,
+    /// Ports that accept anyone who can reach them, without TLS or authentication. Otherwise such a
+    /// port is refused beyond loopback, and in a cluster with TLS
+    #[arg(long, value_name = "PORT,...", value_delimiter = ',')]
+    pub(crate) plain: Vec<WorkerPort>,
     /// Limits, such as memory_bytes_max=1GiB; all are listed below
     #[arg(long, value_name = "NAME=VALUE,...", value_delimiter = ',', value_parser = values::label)]
     pub(crate) limits: Vec<(String, String)>,
@@ -150,6 +154,13 @@ pub(crate) struct WorkerRun {
     /// What is logged
     #[command(flatten)]
     pub(crate) logging: Logging,
+}
+
+/// A port of a worker.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum WorkerPort {
+    Messages,
+    Metrics,
 }
 
 /// Registers a worker and holds it.
@@ -194,7 +205,9 @@ other workers.
 
 Examples:
   quorate worker run --name w1 --components components.toml
-  quorate worker run --name w2 --components components.toml --listen 10.0.0.7:7400 --capacity cpu=4";
+  quorate worker run --name w2 --components components.toml --listen 10.0.0.7:7400 --capacity cpu=4 \\
+    --ca ca.pem --cert w2.pem --key w2.key
+  quorate worker run --name w3 --components components.toml --listen 10.0.0.8:7400 --plain messages";
 
 const REGISTER_EXAMPLES: &str = "\
 The worker does not run any processes: it prints the partitions that it is granted, and releases

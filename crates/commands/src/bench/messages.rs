@@ -13,7 +13,7 @@ use std::{
 use anyhow::{Context as _, Result};
 use bytes::Bytes;
 use hdrhistogram::Histogram;
-use quorate_client::Client;
+use quorate_client::{Client, access::security::Security};
 use quorate_core::{
     ConnectionPolicy, Name, NetworkSpec, PartitionPolicy, Process as Described, ProcessEdge,
     internal::network_key,
@@ -104,6 +104,20 @@ pub(crate) async fn messages(context: &Context, args: &BenchMessages) -> Result<
 
 type Running = (oneshot::Sender<()>, JoinHandle<Result<(), quorate_worker::WorkerError>>);
 
+/// Returns the options of the worker for one end of the benchmark's network. All its workers run in
+/// this process, and have only the benchmark's components.
+pub(super) fn worker_options(end: &str, security: &Security) -> WorkerOptions {
+    let listen = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
+    let credentials = security.certificates().map(|certificates| certificates.now());
+    let can_serve = credentials.is_some_and(|it| it.certificate().is_some_and(|own| own.is_server));
+    WorkerOptions {
+        address: Some(listen.to_string()),
+        labels: [(LABEL.to_owned(), end.to_owned())].into(),
+        secures_links: Some(can_serve),
+        ..WorkerOptions::new(listen)
+    }
+}
+
 fn start(
     client: &Client,
     network: &Name,
@@ -112,8 +126,7 @@ fn start(
     arrivals: &Arc<Arrivals>,
 ) -> Running {
     let name = Name::new(&format!("{network}-{end}")).expect("a name with a suffix is one");
-    let mut options = WorkerOptions::new(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)));
-    options.labels = [(LABEL.to_owned(), end.to_owned())].into();
+    let options = worker_options(end, client.security());
     let (data, sink) = (Bytes::from(vec![b'x'; args.value_size as usize]), arrivals.clone());
     let mut components = Components::default().process("bench-sink", move || Sink(sink.clone()));
     for client in 0..args.clients {

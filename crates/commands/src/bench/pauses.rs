@@ -3,7 +3,6 @@
 
 use std::{
     collections::BTreeSet,
-    net::{Ipv4Addr, SocketAddr},
     sync::{
         Arc, Mutex, PoisonError,
         atomic::{AtomicBool, AtomicU64, Ordering},
@@ -15,9 +14,7 @@ use anyhow::{Result, ensure};
 use hdrhistogram::Histogram;
 use quorate_client::{Client, ClientConfig, Error, SessionOptions, access::security::Security};
 use quorate_core::{Name, PartitionId, internal::network_key};
-use quorate_worker::{
-    Components, Failure, Message, Output, Process, Record, Source, Worker, WorkerOptions,
-};
+use quorate_worker::{Components, Failure, Message, Output, Process, Record, Source, Worker};
 use tokio::{
     sync::oneshot,
     time::{Instant, sleep, sleep_until},
@@ -25,7 +22,7 @@ use tokio::{
 
 use super::{
     Finished,
-    messages::{LABEL, spec},
+    messages::{spec, worker_options},
 };
 use crate::{
     args::{BenchMessages, Pauses},
@@ -147,8 +144,7 @@ fn start(
     meter: &Arc<Meter>,
 ) -> Result<Running> {
     let name = Name::new(&format!("{network}-{number}"))?;
-    let mut options = WorkerOptions::new(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)));
-    options.labels = [(LABEL.to_owned(), end.to_owned())].into();
+    let mut options = worker_options(end, &access.1);
     options.session = SessionOptions::new(TTL);
     let (source, sink) = (meter.clone(), meter.clone());
     let open = move |position: Option<&[u8]>| {

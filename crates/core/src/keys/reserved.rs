@@ -5,7 +5,7 @@
 //! | `options` | the network's options |
 //! | `deploy/`, `suspend/`, `suspended/` | a change or pause in progress: see `deployment` |
 //! | `creating/`, `stopping` | coordination between the copies of a shard set |
-//! | `position/`, `sent/`, `source/`, `spilled/` | a source's offset, and its messages in flight at a stop |
+//! | `position/`, `sent/`, `source/`, `cursors/`, `spilled/` | a source's offset, and its messages in flight at a stop |
 //! | `state/`, `timers/`, `commits/`, `batches/` | keyed state, timers and deduplication records |
 //! | `failed/`, `failed-parts/`, `overflow/` | the dead-letter queue |
 //! | `problems/`, `status/` | what workers report for alerts and metrics |

@@ -421,6 +421,7 @@ class Worker:
         capacity: dict[str, int],
         labels: dict[str, str],
         ttl: float,
+        plain: bool,
     ) -> None: ...
     def add_process(
         self, component: str, make: Callable[[str], object], is_async: bool, keeps_state: bool, concurrency: int

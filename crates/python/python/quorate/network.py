@@ -36,7 +36,7 @@ class Network:
         tenant: str | None = None,
         wait_for_grant: bool = False,
     ) -> None:
-        """With `dead_letter_overflow="block"`, a full dead-letter queue pauses processing instead of dropping messages.
+        """A full dead-letter queue pauses processing. With `dead_letter_overflow="drop"`, it discards failed messages instead.
 
         `ownership` has the keys of that section of a network file, such as `{"restart_grace_ms": 30_000}`.
 

@@ -32,11 +32,12 @@ class Worker:
         labels: Mapping[str, str] | None = None,
         ttl: float = 10.0,
         networks: Iterable[str] = (),
+        plain: bool = False,
     ) -> None:
         served = [networks] if isinstance(networks, str) else networks
         labels = {**(labels or {}), **{f"quorate.serves:{it}": "yes" for it in served}}
         self.name = name or re.sub("[^A-Za-z0-9._-]", "-", f"{socket.gethostname()}-{os.getpid()}").lstrip("._-")
-        self._native = _native.Worker(client.native, self.name, listen, address, dict(capacity or {}), labels, ttl)
+        self._native = _native.Worker(client.native, self.name, listen, address, dict(capacity or {}), labels, ttl, plain)
         for component in components:
             if component.table is not None:
                 self._native.add_builtin(component.table)
@@ -69,6 +70,7 @@ class WorkerOptions(TypedDict, total=False):
     labels: Mapping[str, str] | None
     ttl: float
     networks: Iterable[str]
+    plain: bool
 
 
 def run(
@@ -84,6 +86,9 @@ def run(
 
     `options` are those of `Worker`. Other workers must reach it: give `listen` an address that they do, and `address` if they
     call it otherwise. `capacity` is what it can give, such as `{"cpu_millis": 4000}`. With `networks`, it serves only those.
+
+    Beyond loopback, and in a cluster with TLS, the worker needs a server certificate. With `plain=True` it needs none, and
+    accepts messages from anyone who can reach it.
     """
     client = client or Client()
     if not isinstance(client, Client):

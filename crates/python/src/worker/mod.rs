@@ -55,6 +55,7 @@ pub(crate) struct Worker {
 #[pymethods]
 impl Worker {
     #[new]
+    #[expect(clippy::too_many_arguments, reason = "they are the keywords of the Python class")]
     fn new(
         client: &Client,
         of: &str,
@@ -63,6 +64,7 @@ impl Worker {
         capacity: BTreeMap<String, u64>,
         labels: BTreeMap<String, String>,
         ttl: f64,
+        plain: bool,
     ) -> PyResult<Self> {
         let found = listen.to_socket_addrs().ok().and_then(|mut found| found.next());
         let listen = found.ok_or_else(|| {
@@ -72,8 +74,15 @@ impl Worker {
             capacity.into_iter().map(|(resource, amount)| Ok((name(&resource)?, amount)));
         let capacity = capacity.collect::<PyResult<Resources>>()?;
         let session = SessionOptions::new(seconds(ttl)?);
-        let options =
-            WorkerOptions { address, capacity, labels, session, ..WorkerOptions::new(listen) };
+        let secures_links = plain.then_some(false);
+        let options = WorkerOptions {
+            address,
+            capacity,
+            labels,
+            session,
+            secures_links,
+            ..WorkerOptions::new(listen)
+        };
         Ok(Self {
             client: InRuntime::new(client.client.checked()?.clone()),
             name: name(of)?,

@@ -91,7 +91,7 @@ impl GuardedCommand {
         let groups = groups.map_err(|error| {
             Failure::retry(format!("its control group cannot be made: {error}"))
         })?;
-        let mut guard = Guard::start(Guarded {
+        let guarded = Guarded {
             binary: None,
             command: &command,
             environment: &environment,
@@ -101,7 +101,8 @@ impl GuardedCommand {
             daemons: crate::guard::Daemons::Stop,
             stdin: reader.as_fd(),
             stdout: Stdio::piped(),
-        })?;
+        };
+        let mut guard = Guard::start_without(guarded, &context.secret_variables)?;
         let stdout = guard.stdout().ok_or_else(|| Failure::retry("its output cannot be read"))?;
         let stdout = stdout.into_owned_fd()?;
         // A command that prints while it stops must not die of a broken pipe.

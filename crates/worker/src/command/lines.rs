@@ -84,9 +84,7 @@ impl LineCommand {
         }
         // Blocking reads never yield.
         consume_budget().await;
-        let done = outcome?;
-        done.warning(self.keeps_state).into_iter().for_each(|text| self.warn(text));
-        done.apply(message.id, self.keeps_state, output)
+        outcome?.apply(message.id, self.keeps_state, output)
     }
 
     /// Writes the queued lines and waits for the reply to `request`. Keeps the program only if it

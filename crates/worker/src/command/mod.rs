@@ -13,6 +13,7 @@ mod pipe;
 mod reader;
 mod reply;
 mod requests;
+mod secrets;
 mod timer_field;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -22,17 +23,14 @@ use quorate_http::RequestOptions;
 use quorate_platform::path::PathReader;
 use serde::Deserialize;
 
-pub(crate) use self::guarded::STOP_GRACE;
 #[cfg(feature = "nats")]
 pub(crate) use self::json::encode_payload;
 use self::{
     batch::{BatchCommand, BatchKeys},
-    builtin::{
-        HttpSink, LocalSource, Respond, ServerOptions, ServerTable, SinkTable, SourceKind,
-        SourceTable,
-    },
+    builtin::{HttpSink, LocalSource, Respond, ServerTable, SinkTable, SourceKind, SourceTable},
     lines::LineCommand,
 };
+pub(crate) use self::{builtin::ServerOptions, guarded::STOP_GRACE};
 use crate::{
     components::Components,
     files::file_sink,
@@ -170,9 +168,16 @@ impl Table {
                 let respond = self.respond.unwrap_or_default();
                 let server = ServerOptions::new(self.server.unwrap_or_default())
                     .map_err(|error| error.to_string())?;
-                SourceMaker::of_items(move |context: &ProcessContext, resume: &Resume| {
-                    builtin::open(&local, &spec, (respond, &server), context, resume)
-                })
+                let port = match &local {
+                    LocalSource::Http(address) => Some((*address, server.clone())),
+                    _ => None,
+                };
+                let mut maker =
+                    SourceMaker::of_items(move |context: &ProcessContext, resume: &Resume| {
+                        builtin::open(&local, &spec, (respond, &server), context, resume)
+                    });
+                maker.port = port;
+                maker
             }
         };
         maker.key_field = source.key_field.or(self.key_field);
@@ -203,6 +208,8 @@ impl Components {
             text_file::decode(text).map_err(|error| ComponentsError::Syntax(error.to_string()))?;
         let tables: BTreeMap<String, Table> =
             toml::from_str(&text).map_err(|error| syntax_error(&text, &error))?;
+        let file = toml::from_str(&text).map_err(|error| syntax_error(&text, &error))?;
+        self.secret_variables.extend(secrets::secret_variables(&file));
         for (component, table) in tables {
             self = self.with_table(component, table)?;
         }

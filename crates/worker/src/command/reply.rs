@@ -7,7 +7,7 @@
 //! ```
 //!
 //! Invariant: a reply to the current message is recognized even if the rest of it is malformed, and then fails that
-//! message instead of leaving it waiting.
+//! message instead of leaving it waiting. A `done` reply succeeds only if all its members are understood.
 
 use bytes::Bytes;
 use serde::{Deserialize, de::Error as _};
@@ -22,6 +22,9 @@ use crate::{
 
 /// The reply verbs, in order of precedence.
 const VERBS: [&str; 3] = ["failed", "retry", "done"];
+/// The members of a `done` reply, and of one of its outputs.
+const DONE_MEMBERS: [&str; 7] = ["done", "out", "answer", "save", "forget", "timers", "why"];
+const OUTPUT_MEMBERS: [&str; 3] = ["data", "key", "port"];
 /// How many opening braces of a line are tried as the start of a reply.
 const STARTS_MAX: usize = 16;
 
@@ -45,8 +48,6 @@ pub(super) struct Done {
     save: Option<Bytes>,
     forget: bool,
     timers: TimerField,
-    /// Whether the reply seems to have outputs under a name that the protocol ignores.
-    has_misnamed_output: bool,
 }
 
 #[derive(Debug, Default, PartialEq)]
@@ -67,15 +68,13 @@ struct Fields<'a> {
     save: Option<&'a RawValue>,
     forget: Option<&'a RawValue>,
     timers: Option<&'a RawValue>,
-    output: Option<&'a RawValue>,
-    outputs: Option<&'a RawValue>,
 }
 
-#[derive(Default, Deserialize)]
-#[serde(default, expecting = "an object with `data` in `out`")]
+#[derive(Deserialize)]
+#[serde(expecting = "an object with `data` in `out`")]
 struct OutFields<'a> {
     #[serde(borrow)]
-    data: Option<&'a RawValue>,
+    data: &'a RawValue,
     key: Option<&'a RawValue>,
     port: Option<String>,
 }
@@ -91,27 +90,16 @@ struct Outline<'a> {
 }
 
 impl Done {
-    /// Returns a warning for the program's author about fields that have no effect.
-    pub(super) fn warning(&self, keeps_state: bool) -> Option<&'static str> {
-        if self.has_misnamed_output {
-            Some(r#"a reply has fields that are ignored; outputs belong in "out": [{"data": ...}]"#)
-        } else if !keeps_state && (self.forget || self.timers.has_changes()) {
-            Some(r#""forget" and "timers" in a reply are ignored without `state = true`"#)
-        } else if keeps_state && self.timers == TimerField::NearMiss {
-            Some(
-                r#""timers" in a reply is ignored; each item needs "name", one of "after_ms", "at_ms" and "cancel", and nothing else"#,
-            )
-        } else {
-            None
-        }
-    }
-
     pub(super) fn apply(
         self,
         parent: MessageId,
         keeps_state: bool,
         output: &mut Output,
     ) -> Result<(), Failure> {
+        if !keeps_state && (self.forget || self.timers.has_changes()) {
+            return Err(Failure::refuse(r#""forget" and "timers" in a reply need `state = true`"#));
+        }
+
         // Stored deduplication records may name the outputs of such a message by their canonical JSON.
         // Outputs that are saved with state are replayed from the store instead.
         let needs_canonical_ids = !parent.is_stable() && self.save.is_none();
@@ -123,13 +111,12 @@ impl Done {
         if let Some(answer) = self.answer {
             output.answer(answer);
         }
-        // A program without state may use `forget` and `timers` for something else.
         match self.save {
             Some(value) => output.save(value),
-            None if self.forget && keeps_state => output.forget(),
+            None if self.forget => output.forget(),
             None => {}
         }
-        if keeps_state { self.timers.apply(output) } else { Ok(()) }
+        self.timers.apply(output)
     }
 }
 
@@ -210,45 +197,73 @@ fn decode(verb: &str, object: &str, input: &[u8]) -> serde_json::Result<Result<D
         let why = excerpt(why.as_deref().unwrap_or(b"the program gave no reason"));
         return Ok(Err(if verb == "retry" { Failure::retry(why) } else { Failure::refuse(why) }));
     }
+    // Statically typed languages also serialize the verbs that they do not use.
+    let is_unused_verb =
+        |(name, value)| VERBS.contains(&name) && matches!(value, "false" | "0" | "\"\"");
+    only_known(members(object, 1).filter(|member| !is_unused_verb(*member)), &DONE_MEMBERS)?;
+
     let mut out = Vec::new();
     for OutFields { data, key, port } in outputs(fields.out.map_or("[]", RawValue::get))? {
         let key = key.map(json::key).transpose()?.unwrap_or_default();
+        let data = Some(data).filter(|data| data.get() != "null");
         let is_json = data.map(RawValue::get).is_some_and(|text| {
             !text.starts_with('"') && json::tokens(text).nth(1) != Some((1, "\"base64\""))
         });
         out.push(Out { port, key, data: payload(data)?.unwrap_or_default(), is_json });
     }
-    let has_misnamed_output = match fields.out {
-        Some(text) => {
-            out.iter().any(|it| it.data.is_empty() && it.key.is_empty() && it.port.is_none())
-                && !text.get().contains("\"data\"")
-        }
-        None => fields.output.or(fields.outputs).is_some(),
+    let forget = match fields.forget.map(RawValue::get) {
+        None | Some("false") => false,
+        Some("true") => true,
+        Some(_) => return Err(serde_json::Error::custom("`forget` must be true or false")),
     };
     Ok(Ok(Done {
         out,
-        has_misnamed_output,
         answer: payload(fields.answer)?,
         save: payload(fields.save)?,
-        forget: fields.forget.is_some_and(|it| it.get() == "true"),
-        timers: fields.timers.map(TimerField::of).unwrap_or_default(),
+        forget,
+        timers: fields.timers.map(TimerField::of).transpose()?.unwrap_or_default(),
     }))
 }
 
 fn outputs(text: &str) -> serde_json::Result<Vec<OutFields<'_>>> {
     if text.starts_with('{') {
-        return match serde_json::from_str::<OutFields<'_>>(text)? {
-            one if one.data.is_some() => Ok(vec![one]),
-            // Lua writes an empty list like this.
-            _ if json::tokens(text).count() == 2 => Ok(Vec::new()),
-            _ => Err(serde_json::Error::custom("`out` has no `data`")),
-        };
+        // Lua writes an empty list like this.
+        if json::tokens(text).nth(2).is_none() {
+            return Ok(Vec::new());
+        }
+        only_known(members(text, 1), &OUTPUT_MEMBERS)?;
+        return Ok(vec![serde_json::from_str(text)?]);
     }
     let commas = || json::tokens(text).filter(|it| *it == (1, ",")).count();
     if text.len() > OUTPUTS_MAX && commas() >= OUTPUTS_MAX {
         return Err(serde_json::Error::custom(format!("more than {OUTPUTS_MAX} outputs")));
     }
+    only_known(members(text, 2), &OUTPUT_MEMBERS)?;
     serde_json::from_str(text)
+}
+
+/// Returns the name, and the first token of the value, of each member at `depth` of valid JSON.
+fn members(text: &str, depth: usize) -> impl Iterator<Item = (&str, &str)> {
+    let mut before = ["", ""];
+    json::tokens(text).filter(move |token| token.0 == depth).filter_map(move |(_, token)| {
+        let [name, separator] = before;
+        before = [separator, token];
+        (separator == ":").then(|| (name.trim_matches('"'), token))
+    })
+}
+
+/// Rejects an unknown member, whose value would be lost. A `null` loses nothing.
+fn only_known<'a>(
+    mut members: impl Iterator<Item = (&'a str, &'a str)>,
+    known: &[&str],
+) -> serde_json::Result<()> {
+    match members.find(|(name, value)| !known.contains(name) && *value != "null") {
+        Some((name, _)) => Err(serde_json::Error::custom(format!(
+            "unexpected field `{name:.64}`; expected {}",
+            known.join(", ")
+        ))),
+        None => Ok(()),
+    }
 }
 
 fn explain(error: &serde_json::Error, object: &str) -> String {
@@ -264,17 +279,28 @@ mod tests {
     use crate::process::FailureKind;
 
     #[test]
-    fn misnamed_outputs_are_noticed() {
-        for (rest, expected) in [
-            (r#""output":[1]"#, true),
-            (r#""out":[{"user":1}]"#, true),
-            (r#""out":[{"data":""}]"#, false),
+    fn a_reply_with_a_member_that_is_not_understood_fails_its_message() {
+        for (rest, why) in [
+            (r#""output":[{"data":1}]"#, "`output`"),
+            (r#""ouput":[{"data":1}]"#, "`ouput`"),
+            (r#""data":1"#, "`data`"),
+            (r#""out":[],"sav":1"#, "`sav`"),
+            (r#""failed":true"#, "`failed`"),
+            (r#""out":[{"user":1}]"#, "`user`"),
+            (r#""out":[{"data":1},{"key":"k"}]"#, "missing field `data`"),
+            (r#""out":[{"data":{"a":1},"kye":"k"}]"#, "`kye`"),
+            (r#""out":{"data":1,"prot":"x"}"#, "`prot`"),
+            (r#""forget":"yes""#, "true or false"),
+            (r#""timer":[{"name":"w","after_ms":1}]"#, "`timer`"),
+            (r#""timers":[{"name":"w","after":1}]"#, "`after`"),
+            (r#""timers":{"db":3}"#, "`db`"),
+            (r#""timers":3"#, "list of objects"),
         ] {
-            let found = classify(format!(r#"{{"done":1,{rest}}}"#).as_bytes(), 1, b"");
-            assert!(
-                matches!(found, Reply(Ok(done)) if done.has_misnamed_output == expected),
-                "{rest}"
-            );
+            let Reply(Err(failure)) = of(format!(r#"{{"done":7,{rest}}}"#)) else {
+                panic!("{rest}")
+            };
+            let (reason, _) = failure.why.split_once("): ").unwrap();
+            assert!(reason.contains(why) && failure.kind == FailureKind::Final, "{failure}");
         }
     }
 
@@ -283,22 +309,20 @@ mod tests {
     }
 
     #[test]
-    fn forget_counts_only_if_it_is_true_for_a_program_with_state_that_saves_nothing() {
-        for (rest, keeps_state, state, warns) in [
-            (r#""forget":true"#, true, None, false),
-            (r#""forget":true,"save":"new""#, true, Some("new"), false),
-            (r#""forget":"password""#, true, Some("old"), false),
-            (r#""forget":1,"timers":{"db":3}"#, true, Some("old"), false),
-            (r#""forget":true"#, false, Some("old"), true),
-            (r#""timers":[{"name":"w","after_ms":"x"}]"#, false, Some("old"), true),
-            (r#""timers":[{"name":"w","after":1}]"#, true, Some("old"), true),
+    fn forget_and_timers_need_state_and_a_save_wins_over_forget() {
+        for (rest, keeps_state, expected) in [
+            (r#""forget":true"#, true, Some(None)),
+            (r#""forget":true,"save":"new""#, true, Some(Some("new"))),
+            (r#""forget":false,"timers":[]"#, false, Some(Some("old"))),
+            (r#""forget":true"#, false, None),
+            (r#""timers":[{"name":"w","after_ms":1}]"#, false, None),
         ] {
             let Reply(Ok(done)) = of(format!(r#"{{"done":7,{rest}}}"#)) else { panic!("{rest}") };
-            assert_eq!(done.warning(keeps_state).is_some(), warns, "{rest}");
             let mut output = Output::default();
             output.save("old");
-            done.apply(MessageId(1), keeps_state, &mut output).unwrap();
-            assert_eq!(output.state(), state.map(Bytes::from).as_ref(), "{rest}");
+            let applied = done.apply(MessageId(1), keeps_state, &mut output);
+            let state = applied.ok().map(|()| output.state().cloned());
+            assert_eq!(state, expected.map(|state| state.map(Bytes::from)), "{rest}");
         }
     }
 
@@ -308,7 +332,7 @@ mod tests {
             r#"{"done": 7, "out": null, "why": null, "failed": 0, "retry": false}"#,
             r#"{"done": "7", "out": {}}"#,
             r#"{"done": "7", "forget": false, "timers": []}"#,
-            r#"{"took_ms": 3, "done": 7}"#,
+            r#"{"error": null, "done": 7}"#,
             "\u{feff} {\"done\": 7.0}\r",
         ] {
             assert_eq!(of(line), Reply(Ok(Done::default())), "{line}");

@@ -3,13 +3,11 @@
 //! ```text
 //! [{"name": "w", "after_ms": 500}, {"name": "x", "at_ms": 1800000000000}, {"name": "y", "cancel": true}]
 //! ```
-//!
-//! Programs may use the field for something else, such as profiling. It is read as timers only
-//! if every item is an object of these members alone.
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use serde_json::{Map, Value, value::RawValue};
+use serde::de::Error as _;
+use serde_json::{Error, Map, Value, value::RawValue};
 
 use super::reader::excerpt;
 use crate::process::{Failure, Output};
@@ -18,41 +16,38 @@ const ACTIONS: [&str; 3] = ["after_ms", "at_ms", "cancel"];
 
 /// The parsed `timers` field of a reply.
 #[derive(Debug, Default, PartialEq)]
-pub(super) enum TimerField {
-    /// Absent, or unrelated to timers.
-    #[default]
-    None,
-    /// Ignored, though it may have been meant as timers.
-    NearMiss,
-    Changes(Vec<Map<String, Value>>),
-}
+pub(super) struct TimerField(Vec<Map<String, Value>>);
 
 impl TimerField {
-    pub(super) fn of(field: &RawValue) -> Self {
-        let items = match serde_json::from_str(field.get()) {
-            Ok(Value::Array(items)) => items,
-            Ok(one @ Value::Object(_)) => vec![one],
-            _ => return Self::None,
+    /// Parses a list of changes, or a single one. Fails if a change has an unknown member.
+    pub(super) fn of(field: &RawValue) -> Result<Self, Error> {
+        let items = match serde_json::from_str(field.get())? {
+            Value::Array(items) => items,
+            // Lua writes an empty list like this.
+            Value::Object(members) if members.is_empty() => Vec::new(),
+            one => vec![one],
         };
-        let is_action = |member: &String| ACTIONS.contains(&member.as_str());
-        let is_known = |member: &String| member == "name" || is_action(member);
-        let objects = || items.iter().filter_map(Value::as_object);
-        let changes =
-            objects().filter(|it| it.keys().all(is_known) && it.keys().any(is_action)).cloned();
-        match changes.collect::<Vec<_>>() {
-            _ if !objects().any(|it| it.keys().any(is_known)) => Self::None,
-            changes if changes.len() == items.len() => Self::Changes(changes),
-            _ => Self::NearMiss,
+        let is_known = |name: &str| name == "name" || ACTIONS.contains(&name);
+        let mut changes = Vec::new();
+        for item in items {
+            let Value::Object(change) = item else {
+                return Err(Error::custom("`timers` must be a list of objects"));
+            };
+            let unknown = change.iter().find(|(name, value)| !is_known(name) && !value.is_null());
+            if let Some((name, _)) = unknown {
+                return Err(Error::custom(format!("unexpected field `{name:.64}` in a timer")));
+            }
+            changes.push(change);
         }
+        Ok(Self(changes))
     }
 
     pub(super) fn has_changes(&self) -> bool {
-        matches!(self, Self::Changes(_))
+        !self.0.is_empty()
     }
 
     pub(super) fn apply(self, output: &mut Output) -> Result<(), Failure> {
-        let Self::Changes(changes) = self else { return Ok(()) };
-        changes.into_iter().try_for_each(|change| {
+        self.0.into_iter().try_for_each(|change| {
             apply(&change, output).ok_or_else(|| {
                 Failure::refuse(format!(
                     r#"invalid reply (a timer needs a string as "name", and either a number as "after_ms" or "at_ms", or "cancel": true): {}"#,
@@ -93,7 +88,7 @@ mod tests {
     use crate::process::now_ms;
 
     fn field(text: &str) -> TimerField {
-        TimerField::of(serde_json::from_str(text).unwrap())
+        TimerField::of(serde_json::from_str(text).unwrap()).unwrap()
     }
 
     fn changes(text: &str) -> Result<Vec<Option<u64>>, Failure> {
@@ -116,6 +111,7 @@ mod tests {
     fn a_malformed_timer_fails_its_message() {
         for text in [
             r#"[{"after_ms":1}]"#,
+            r#"[{"name":"a"}]"#,
             r#"[{"name":1,"after_ms":1}]"#,
             r#"[{"name":"a","after_ms":"1"}]"#,
             r#"[{"name":"a","after_ms":1,"at_ms":1}]"#,
@@ -123,16 +119,6 @@ mod tests {
             r#"[{"name":"a","cancel":false}]"#,
         ] {
             assert!(changes(text).unwrap_err().why.contains("a timer needs"), "{text}");
-        }
-    }
-
-    #[test]
-    fn other_uses_of_the_field_are_ignored() {
-        for text in ["3", r#""x""#, "[]", "{}", "[1.5]", r#"{"db":3}"#, r#"[{"db":1e999}]"#] {
-            assert_eq!(field(text), TimerField::None, "{text}");
-        }
-        for text in [r#"[{"name":"db","at_ms":1,"took":2}]"#, r#"[{"name":"a","at_ms":1},2]"#] {
-            assert_eq!(field(text), TimerField::NearMiss, "{text}");
         }
     }
 }

@@ -41,8 +41,10 @@ pub(crate) struct Placement {
     /// ids. Resharding the process or its senders does not change it.
     pub(crate) role: Arc<str>,
     pub(crate) downstream: Downstream,
-    /// Whether a full dead-letter queue applies backpressure.
-    pub(crate) blocks_on_overflow: bool,
+    /// The ports at which the process's connections start.
+    pub(crate) ports: BTreeSet<Arc<str>>,
+    /// Whether a full dead-letter queue discards messages, instead of applying backpressure.
+    pub(crate) drops_on_overflow: bool,
 }
 
 /// The message properties that downstream processes depend on.
@@ -59,6 +61,17 @@ pub(crate) struct Placements {
     batching: BTreeSet<Name>,
     before_id_users: BTreeSet<Name>,
     before_key_users: BTreeSet<Name>,
+}
+
+impl Placement {
+    /// Checks that an output on `port` reaches a process. The outputs of a process without any
+    /// connection end there, as those of a pipeline's last step.
+    pub(crate) fn check_port(&self, port: &str) -> Result<(), String> {
+        if self.ports.is_empty() || self.ports.contains(port) {
+            return Ok(());
+        }
+        Err(format!("no connection starts at port {port:?}; the process has {:?}", self.ports))
+    }
 }
 
 impl Directory {
@@ -145,10 +158,10 @@ impl Directory {
         };
         let role =
             view.shared_role(process).unwrap_or_else(|| logical_id(process).to_owned()).into();
-        let blocks_on_overflow = view
+        let drops_on_overflow = view
             .options
             .as_ref()
-            .is_some_and(|it| it.dead_letter_overflow == DeadLetterOverflow::Block);
+            .is_some_and(|it| it.dead_letter_overflow == DeadLetterOverflow::Drop);
         let mut targets =
             wiring.outlets.iter().filter(|it| it.share == Share::Key).map(|it| &it.to);
         let reroutes = targets.all(|to| {
@@ -157,7 +170,8 @@ impl Directory {
         });
         let rules = RoutingRules { keeps_state: all.stateful.contains(process), reroutes };
         let instances = wiring.instances;
-        (Placement { instances, role, downstream, blocks_on_overflow }, rules)
+        let ports = wiring.outlets.iter().map(|outlet| outlet.port.clone()).collect();
+        (Placement { instances, role, downstream, ports, drops_on_overflow }, rules)
     }
 }
 

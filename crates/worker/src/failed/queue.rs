@@ -1,7 +1,7 @@
 //! The writing side of a process's dead-letter queue.
 //!
-//! Invariant: a failed message is stored, or counted as an overflow, before its failure is
-//! acknowledged.
+//! Invariant: a failed message is stored before its failure is acknowledged. Only a network that
+//! has chosen to drop what does not fit has it counted instead.
 
 use std::time::Duration;
 
@@ -113,7 +113,7 @@ impl DeadLetterQueue {
             *rest = self.keep_what_fits(&mut state, std::mem::take(rest)).await;
             if rest.is_empty() {
                 return None;
-            } else if !self.placement.borrow().blocks_on_overflow {
+            } else if self.placement.borrow().drops_on_overflow {
                 self.count_overflow(std::mem::take(rest).len() as u64).await;
                 return None;
             } else if let Some(interruption) = interrupt() {
@@ -121,7 +121,7 @@ impl DeadLetterQueue {
             }
             drop(state);
             let cause = format!(
-                "the dead-letter queue is full and dead_letter_overflow = \"block\" applies backpressure; free capacity with \
+                "the dead-letter queue is full, so the process waits; free capacity with \
                  `quorate network failed {network} --retry` or `--drop`"
             );
             retrying.failed(&self.store.problems, cause);

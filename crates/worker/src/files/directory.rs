@@ -19,8 +19,9 @@ use bytes::Bytes;
 
 use super::{
     POLL_INTERVAL,
+    archive::Archive,
     follow::replaced,
-    ledger::{Ledger, Listing, Segment, parse_position, position},
+    ledger::{CURSORS_MAX, Ledger, Listing, Segment, Watermark, parse_position, position},
     reader::{Cursor, Progress, Reader},
     rotation::{rotation, uncompressed},
     source::{Batch, Poller, decode_detail, encode_detail},
@@ -35,13 +36,16 @@ const BATCH_LINES: usize = 16 << 10;
 const BATCH_BYTES: u64 = 4 << 20;
 /// How many files that are being written stay open while others are read.
 const PARKED_MAX: usize = 32;
-/// How many cursors of removed files are kept, to recognize them if they reappear compressed.
+/// How many cursors of removed files outlast a scan, to recognize them if they reappear compressed.
 const RETIRED_MAX: usize = 64;
 
 pub(super) struct Directory {
     path: PathBuf,
     options: LineOptions,
     ledger: Ledger,
+    archive: Archive,
+    /// Whether this is the directory in which the stored cursors were made. If so, a missing file was removed.
+    is_same_directory: bool,
     /// The stored offset, until reading has resumed from it.
     resume: Option<Segment>,
     listing: Listing,
@@ -56,8 +60,6 @@ pub(super) struct Directory {
     partial: BTreeMap<OsString, Instant>,
     /// The open readers of such files, kept because reopening gzip means decompressing it again.
     parked: BTreeMap<OsString, Reader>,
-    /// The previous length of files that grew after their cursor was dropped.
-    grown: BTreeMap<OsString, u64>,
     retired: VecDeque<(OsString, Cursor)>,
     current: Option<(OsString, Reader)>,
     /// The file whose lines can be sent without another commit.
@@ -68,19 +70,28 @@ pub(super) struct Directory {
 
 impl Poller for Directory {
     fn poll(&mut self, batch: &mut Batch) -> io::Result<()> {
+        let is_idle = self.current.is_none() && self.queue.is_empty();
+        if is_idle && self.archive.has_obsolete() {
+            // By now, a file that was renamed or compressed has a cursor under its new name.
+            self.archive_cursors(batch);
+            batch.items.push(Item::Cursors(self.archive.delete_obsolete()));
+        }
         if let Some(stored) = self.resume.clone() {
             self.resume_from(&stored, batch)?;
             (self.resume, batch.has_more) = (None, true);
             return Ok(());
         }
-        if self.current.is_none() && self.queue.is_empty() {
+        if is_idle {
             self.scan(batch)?;
         }
-        if !self.queue.is_empty() {
-            self.ledger.compact(&self.listing, &self.finished);
+        if self.ledger.cursors.len() > CURSORS_MAX {
+            self.archive_cursors(batch);
         }
+
         let (mut parts, mut count, mut bytes) = (Vec::new(), 0, 0);
-        while parts.len() < BATCH_FILES && count < BATCH_LINES && bytes < BATCH_BYTES {
+        let mut opened = 0;
+        while opened < BATCH_FILES && count < BATCH_LINES && bytes < BATCH_BYTES {
+            opened += usize::from(self.current.is_none());
             let Some((name, reader)) = self.current.take().or_else(|| self.open_next(batch)) else {
                 break;
             };
@@ -115,15 +126,8 @@ impl Poller for Directory {
         let listing = self.list(&mut Batch::default()).unwrap_or_default();
         let unread = listing.iter().map(|(name, stat)| match &self.current {
             Some((current, reader)) if current == name => reader.unread(),
-            _ if self.finished.get(name) == Some(stat)
-                || self.blocked.contains_key(name)
-                || self.ledger.is_covered(name, stat) =>
-            {
-                0
-            }
-            _ => {
-                stat.length.saturating_sub(self.ledger.cursors.get(name).map_or(0, |it| it.offset))
-            }
+            _ if self.is_finished(name, stat) || self.blocked.contains_key(name) => 0,
+            _ => stat.length.saturating_sub(self.cursor(name).map_or(0, |it| it.offset)),
         });
         unread.sum()
     }
@@ -149,14 +153,20 @@ fn may_derive_from(
 impl Directory {
     pub(super) fn new(path: PathBuf, bytes_max: usize, resume: &Resume) -> io::Result<Self> {
         let stored = resume.position.as_deref().filter(|it| !it.is_empty());
+        let ledger: Option<Ledger> = decode_detail(&resume.detail);
+        let archive = match ledger {
+            Some(_) => Archive::load(&resume.cursors)?,
+            None => Archive::replacing(&resume.cursors),
+        };
         Ok(Self {
             path,
             options: LineOptions { bytes_max, skips_hole: false },
-            ledger: decode_detail(&resume.detail).unwrap_or_default(),
+            ledger: ledger.unwrap_or_default(),
+            archive,
+            is_same_directory: true,
             resume: stored.map(parse_position).transpose()?,
             listing: Listing::new(),
             parked: BTreeMap::new(),
-            grown: BTreeMap::new(),
             queue: VecDeque::new(),
             finished: Listing::new(),
             blocked: BTreeMap::new(),
@@ -166,6 +176,20 @@ impl Directory {
             committed: None,
             must_restart: false,
         })
+    }
+
+    fn cursor(&self, name: &OsStr) -> Option<Cursor> {
+        self.ledger.cursors.get(name).or_else(|| self.archive.cursor(name)).copied()
+    }
+
+    fn is_finished(&self, name: &OsStr, stat: &Stat) -> bool {
+        self.finished.get(name) == Some(stat) || self.archive.is_finished(name, stat)
+    }
+
+    /// Moves the ledger's cursors to the archive. All lines before them must be in earlier batches.
+    fn archive_cursors(&mut self, batch: &mut Batch) {
+        let changes = self.archive.add(take(&mut self.ledger.cursors), &self.finished);
+        batch.items.push(Item::Cursors(changes));
     }
 
     /// Replays the rest of the stored batch.
@@ -260,50 +284,93 @@ impl Directory {
     /// Queues the files that are new or have changed.
     fn scan(&mut self, batch: &mut Batch) -> io::Result<()> {
         let (directory, listing) = (Stat::at(&self.path)?.inode, self.list(batch)?);
+        let has_watermark = !self.ledger.watermark.name.is_empty();
         if self.ledger.watermark.directory != directory {
-            self.listing.clear();
-            if self.ledger.move_to(directory, &listing) {
-                let name = self.ledger.watermark.name.display();
-                batch.warn(
-                    &self.path,
-                    format_args!("replaced; assuming that files up to {name} were read"),
-                );
+            if has_watermark && listing.is_empty() {
+                // The files that the watermark stands for may not be mounted yet.
+                return Ok(());
             }
+            self.listing.clear();
+            self.is_same_directory = false;
         }
+        self.retired.truncate(RETIRED_MAX);
+        self.track_archived_names(&listing);
         self.track_names(&listing);
+        if has_watermark {
+            self.replace_watermark(directory, &listing, batch);
+        }
+        self.ledger.watermark = Watermark { directory, ..Watermark::default() };
+
         self.parked.retain(|name, reader| {
             listing.get(name).is_some_and(|it| it.inode == reader.stat().inode)
         });
         self.finished.retain(|name, stat| listing.get(name) == Some(stat));
         self.blocked.retain(|name, (stat, _)| listing.get(name) == Some(stat));
         self.partial.retain(|name, _| listing.contains_key(name));
-        let mut queue = Vec::new();
-        for (name, stat) in listing.iter().filter(|it| !self.finished.contains_key(it.0)) {
+        for (name, stat) in &listing {
             if let Some((_, why)) = self.blocked.get(name) {
                 batch.warn(&self.path.join(name), why);
-            } else if !self.ledger.is_covered(name, stat) {
-                if let Some(old) = self.listing.get(name)
-                    && self.ledger.is_covered(name, old)
-                    && old.inode == stat.inode
-                    && old.length < stat.length
-                {
-                    self.grown.insert(name.clone(), old.length);
-                }
-                // Late files go oldest first, so that the watermark can advance behind them.
-                let is_late = *name <= self.ledger.watermark.name;
-                queue.push((if is_late { stat.written } else { u64::MAX }, name.clone()));
-            } else if stat.changed > self.ledger.watermark.changed
-                && self.listing.get(name) != Some(stat)
-            {
-                let why = "skipped: too old to tell whether it was read; touch it to read it";
-                batch.warn(&self.path.join(name), why);
+            } else if !self.is_finished(name, stat) {
+                self.queue.push_back(name.clone());
             }
         }
-        queue.sort();
-        self.queue = queue.into_iter().map(|(_, name)| name).collect();
 
         self.listing = listing;
         Ok(())
+    }
+
+    /// Gives each file that the watermark covers a cursor at its end.
+    fn replace_watermark(&mut self, directory: u64, listing: &Listing, batch: &mut Batch) {
+        let mut covered = self.ledger.watermark.covered(directory, listing);
+        covered.retain(|name, _| self.cursor(name).is_none());
+        if covered.values().any(|stat| stat.changed > self.ledger.watermark.changed) {
+            let name = self.ledger.watermark.name.display();
+            batch.warn(
+                &self.path,
+                format_args!("changed; assuming that files up to {name} were read"),
+            );
+        }
+
+        for (name, stat) in covered {
+            let path = self.path.join(&name);
+            match stat.open(&path).and_then(|file| Cursor::at_end(&file, &stat)) {
+                Ok(cursor) => {
+                    self.ledger.cursors.insert(name.clone(), cursor);
+                    self.finished.insert(name, stat);
+                }
+                Err(error) => batch.warn(&path, error),
+            }
+        }
+        self.archive_cursors(batch);
+    }
+
+    /// Retires the archived cursors of removed files, and returns those of renamed files to the ledger.
+    fn track_archived_names(&mut self, listing: &Listing) {
+        let mut displaced = Vec::new();
+        for (name, cursor) in self.archive.cursors() {
+            if listing.get(name).is_none_or(|stat| stat.inode != cursor.inode) {
+                displaced.push((name.clone(), *cursor));
+            }
+        }
+        if displaced.is_empty() {
+            return;
+        }
+
+        let names: BTreeMap<u64, &OsString> = listing.iter().map(|it| (it.1.inode, it.0)).collect();
+        for (name, cursor) in displaced {
+            if let Some(new) = names.get(&cursor.inode) {
+                // After a crash, the new name can have a later cursor already.
+                if self.cursor(new).is_none_or(|later| later.inode != cursor.inode) {
+                    self.ledger.cursors.entry(name.clone()).or_insert(cursor);
+                }
+                self.archive.remove(&name);
+            } else if (self.is_same_directory || self.listing.contains_key(&name))
+                && matches!(self.path.join(&name).try_exists(), Ok(false))
+            {
+                self.archive.remove(&name);
+                self.retire(name, cursor);
+            }
+        }
     }
 
     /// Moves the cursors of renamed files, and retires those of removed files. A file that this run
@@ -333,7 +400,6 @@ impl Directory {
 
     fn retire(&mut self, name: OsString, cursor: Cursor) {
         self.retired.push_front((name, cursor));
-        self.retired.truncate(RETIRED_MAX);
     }
 
     fn open_next(&mut self, batch: &mut Batch) -> Option<(OsString, Reader)> {
@@ -355,7 +421,7 @@ impl Directory {
     /// Opens a reader at the file's resume point. Returns `None` if it is too early to identify the
     /// file.
     fn open(&mut self, name: &OsStr, file: &File, batch: &mut Batch) -> io::Result<Option<Reader>> {
-        let own = self.ledger.cursors.get(name).copied();
+        let own = self.cursor(name);
         if let Some(cursor) = &own {
             let reader = Reader::resume(file, cursor, self.options)?;
             if reader.is_some() || cursor.may_match_later(file)? {
@@ -365,7 +431,7 @@ impl Directory {
         self.committed.take_if(|it| it == name);
         let stat = Stat::of(file)?;
         let retired = self.retired.iter().map(|(name, cursor)| (name, cursor));
-        let known = self.ledger.cursors.iter().chain(retired);
+        let known = self.ledger.cursors.iter().chain(retired).chain(self.archive.prefixes_of(name));
         for (original, cursor) in known.filter(|it| may_derive_from((name, &stat), *it)) {
             let path = self.path.join(original);
             let remains =
@@ -377,15 +443,6 @@ impl Directory {
                 None if cursor.may_match_later(file)? => return Ok(None),
                 _ => {}
             }
-        }
-        if let Some(length) = self.grown.remove(name)
-            && let Some(reader) = Reader::resume_unverified(file, length, self.options)?
-        {
-            batch.warn(
-                &self.path.join(name),
-                format_args!("an old file grew; resuming at offset {length}"),
-            );
-            return Ok(Some(reader));
         }
         let reader = Reader::new(file, self.options)?;
         if let Some(cursor) = own {

@@ -1,8 +1,6 @@
-//! The stored state of a directory source: how far each file was read, in bounded space. No IO.
+//! What a directory source stores with its offset: the latest batch, and how far each recent file was read. No IO.
 //!
-//! Recent files have a cursor each. Older ones are summarized by a watermark.
-//!
-//! Invariant: the watermark never advances over a listed file that is unread.
+//! The cursors of older files are in the [archive](super::archive).
 
 use std::{
     collections::BTreeMap,
@@ -16,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{reader::Cursor, source::parse_offset, stat::Stat};
 
-/// How many completely read files keep their cursor.
+/// Above this many cursors, the ledger passes them to the archive.
 pub(super) const CURSORS_MAX: usize = 1024;
 
 /// The files of a directory.
@@ -39,19 +37,32 @@ pub(super) struct Segment {
     pub(super) start: u64,
 }
 
-/// A file without a cursor counts as read if neither its name nor its write time is above this.
+/// Stands for files that were read but have no cursor: those with neither a name nor a write time above this.
+///
+/// Releases up to 0.6.0 stored one for all older files, and an offset without a ledger implies one. The first scan replaces
+/// it by cursors, and keeps only `directory`.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Watermark {
     pub(super) name: OsString,
     pub(super) written: u64,
     pub(super) changed: u64,
-    /// The inode of the directory in which these times are valid.
+    /// The inode of the directory that was scanned last, in which these times are valid.
     pub(super) directory: u64,
 }
 
 impl Watermark {
-    pub(super) fn covers(&self, name: &OsStr, stat: &Stat) -> bool {
-        name <= self.name.as_os_str() && stat.written <= self.written
+    /// Returns the files of a listing that were read. In a copy of the directory, only the names can be trusted.
+    pub(super) fn covered(&self, directory: u64, listing: &Listing) -> Listing {
+        let mut covered = listing.clone();
+        covered.retain(|name, _| *name <= self.name);
+        if directory == self.directory {
+            covered.retain(|_, stat| stat.written <= self.written);
+            // A later ctime shows that a file was moved in since, unless all have one, as after `chown -R`.
+            if covered.values().any(|stat| stat.changed <= self.changed) {
+                covered.retain(|_, stat| stat.changed <= self.changed);
+            }
+        }
+        covered
     }
 
     pub(super) fn include(&mut self, name: &OsStr, stat: &Stat) {
@@ -89,49 +100,5 @@ impl Ledger {
         let names = self.segments.iter().map(|it| &it.name);
         self.greatest = names.fold(&self.greatest, Ord::max).clone();
         self.segments = segments;
-    }
-
-    pub(super) fn is_covered(&self, name: &OsStr, stat: &Stat) -> bool {
-        !self.cursors.contains_key(name) && self.watermark.covers(name, stat)
-    }
-
-    /// Adapts the watermark to a copy of the directory, where only the names can be trusted.
-    /// Returns true if more files count as read as a result.
-    pub(super) fn move_to(&mut self, directory: u64, listing: &Listing) -> bool {
-        let before = self.watermark.written;
-        self.watermark.directory = directory;
-        let older = listing.range(..=self.watermark.name.clone());
-        for (name, stat) in older.filter(|it| !self.cursors.contains_key(it.0)) {
-            self.watermark.include(name, stat);
-        }
-        self.watermark.written > before
-    }
-
-    /// Drops cursors above the limit: of missing files, then of the oldest that are `finished`.
-    pub(super) fn compact(&mut self, listing: &Listing, finished: &Listing) {
-        let excess = self.cursors.len().saturating_sub(CURSORS_MAX);
-        if excess == 0 {
-            return;
-        }
-        let unread = listing.iter().filter(|(name, stat)| {
-            !self.watermark.covers(name, stat) && !self.cursors.contains_key(*name)
-        });
-        let (late, ahead): (Vec<_>, Vec<_>) = unread.partition(|it| *it.0 <= self.watermark.name);
-        let written_limit = late.iter().map(|it| it.1.written).min().unwrap_or(u64::MAX);
-        let may_drop = |name: &&OsString| {
-            listing.get(*name).is_none_or(|stat| {
-                finished.get(*name) == Some(stat)
-                    && stat.written < written_limit
-                    && ahead.first().is_none_or(|first| *name < first.0)
-            })
-        };
-        let mut names: Vec<OsString> = self.cursors.keys().filter(may_drop).cloned().collect();
-        names.sort_by_cached_key(|name| listing.get(name).map(|it| it.written));
-        for name in names.iter().take(excess) {
-            self.cursors.remove(name);
-            if let Some(stat) = listing.get(name) {
-                self.watermark.include(name, stat);
-            }
-        }
     }
 }

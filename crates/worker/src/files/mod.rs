@@ -6,6 +6,7 @@
 //!
 //! Everything before `source` is blocking code, which tests drive one step at a time.
 
+mod archive;
 mod content;
 mod directory;
 mod encoding;

@@ -63,6 +63,20 @@ pub(super) struct Reader {
 }
 
 impl Cursor {
+    /// Returns the cursor of a file that was read to the end that it had at `stat`.
+    pub(super) fn at_end(file: &File, stat: &Stat) -> io::Result<Self> {
+        let mut all = sample(file, stat.length)?.ok_or(ErrorKind::Interrupted)?;
+        if is_gzip(&all.head) {
+            let mut content = Content::new(file.try_clone()?, true);
+            all = Sample::default();
+            while let chunk @ [_, ..] = content.chunk(CHUNK_BYTES)?.as_slice() {
+                all.extend(chunk);
+            }
+        }
+        let Stat { inode, modified, .. } = *stat;
+        Ok(Self { offset: all.length, fingerprint: all.fingerprint(), inode, modified })
+    }
+
     /// Whether the file begins with the content that this cursor has seen.
     pub(super) fn matches(&self, file: &File) -> io::Result<bool> {
         let Fingerprint { length, .. } = self.fingerprint;

@@ -9,7 +9,6 @@
 
 use std::{
     collections::{BTreeSet, VecDeque},
-    sync::Arc,
     task::{Poll, Waker},
 };
 
@@ -52,7 +51,6 @@ pub(super) struct Routing {
     held: Option<VecDeque<(Ticket, Outgoing, Name)>>,
     undeliverable: Vec<Undeliverable>,
     waker: Option<Waker>,
-    unconnected_port: Option<Arc<str>>,
 }
 
 impl Flow {
@@ -62,11 +60,6 @@ impl Flow {
         if let Some(it) = process_mut(&mut self.processes, process) {
             (it.routing.rules, it.queue.pins_keyless) = (Some(rules), rules.keeps_state);
         }
-    }
-
-    /// Takes the unconnected port on which the process has sent since the last call, if any.
-    pub(crate) fn take_unconnected_port(&mut self, process: ProcessId) -> Option<Arc<str>> {
-        process_mut(&mut self.processes, process)?.routing.unconnected_port.take()
     }
 
     pub(crate) fn poll_undeliverable(
@@ -91,15 +84,11 @@ impl Flow {
     }
 
     pub(super) fn send(&mut self, index: usize, parent: Ticket, output: Outgoing) {
-        let process = &mut self.processes[index];
+        let process = &self.processes[index];
         let keyed = process.keyed_exit(&output.port, &output.message.key);
         let copies = process.receivers(&output.port, Share::Copy);
         let exits: Vec<usize> =
             copies.map(|it| it.outlet(&output.message.key)).chain(keyed).collect();
-        // The last process of a pipeline may emit outputs that nothing consumes.
-        if exits.is_empty() && !process.outlets.is_empty() {
-            process.routing.unconnected_port = Some(output.port.clone());
-        }
         for exit in exits {
             let process = &mut self.processes[index];
             if let Some(begun) = process.begun(parent) {

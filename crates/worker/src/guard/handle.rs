@@ -86,6 +86,11 @@ impl Guard {
     /// Fails if the guard cannot be started. A failure to start the command is reported by
     /// [`Guard::news`].
     pub fn start(guarded: Guarded<'_>) -> io::Result<Self> {
+        Self::start_without(guarded, &[])
+    }
+
+    /// Like [`Guard::start`], but neither the guard nor the command inherits these environment variables.
+    pub(crate) fn start_without(guarded: Guarded<'_>, variables: &[String]) -> io::Result<Self> {
         let (channel, theirs) = Channel::pair()?;
         channel.send_file(guarded.stdin)?;
         let Guarded {
@@ -101,7 +106,11 @@ impl Guard {
         } = guarded;
         let mark = format!("_QUORATE_JOB_{}_{}", std::process::id(), BootClock.now().as_nanos());
         let program = binary.map_or_else(own_program, |binary| Ok(binary.to_owned()))?;
-        let process = Command::new(program)
+        let mut guard = Command::new(program);
+        for name in variables {
+            guard.env_remove(name);
+        }
+        let process = guard
             .arg0("quorate")
             .args(
                 Arguments {

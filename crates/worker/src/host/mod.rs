@@ -19,6 +19,8 @@ mod leases;
 mod limits;
 mod loads;
 mod peers;
+mod ports;
+mod reachable;
 mod receipts;
 mod reports;
 mod running;
@@ -33,7 +35,6 @@ use std::{
 use futures::future::BoxFuture;
 use quorate_client::{
     Client, Error, Reason, SessionOptions, WorkerProfile,
-    access::security::Security,
     internal::{Holder, HolderOptions, RunLock, Successor},
 };
 use quorate_core::{
@@ -41,17 +42,20 @@ use quorate_core::{
     internal::PROTOCOL_LABEL,
     registry::component::{COMPONENT_VALUE, component_label},
 };
-use quorate_tls::{Acceptor, Mode, TlsError};
+use quorate_tls::{Acceptor, TlsError};
 use tokio::{net::TcpListener, time::sleep};
 use tokio_util::task::AbortOnDropHandle;
 
-use self::incarnation::Incarnation;
 pub use self::limits::WorkerLimits;
-pub(crate) use self::peers::{LinkHealth, Peers};
+use self::{incarnation::Incarnation, reachable::Joining};
+pub(crate) use self::{
+    peers::{LinkHealth, Peers},
+    ports::needs_authentication,
+};
 use crate::{
     components::Components,
     control_groups::{ControlGroupError, ControlGroups},
-    link::{SECURED, can_serve},
+    link::SECURED,
     metrics::WorkerMetrics,
     process::Watchdog,
 };
@@ -67,7 +71,8 @@ const RETRY_AFTER: Duration = Duration::from_millis(500);
 pub struct WorkerOptions {
     /// The address on which to listen for other workers and callers.
     pub listen: SocketAddr,
-    /// The advertised address, `host:port`. `None` means the listening address.
+    /// The advertised address, `host:port`, where port 0 means the listening port. `None` means the
+    /// listening address, which must not be a loopback address if the cluster includes another machine.
     pub address: Option<String>,
     /// The resources that the worker offers. Unlisted resources are unlimited.
     pub capacity: Resources,
@@ -88,8 +93,12 @@ pub struct WorkerOptions {
     /// `system.slice/quorate-worker.service`. `None` means no limits.
     pub control_group: Option<PathBuf>,
     /// Whether inbound links require TLS. If `None`, they do if the client has a server
-    /// certificate.
+    /// certificate. Without one, the worker then runs only on a loopback address in a cluster
+    /// without TLS. `Some(false)` accepts messages from anyone who can reach the worker.
     pub secures_links: Option<bool>,
+    /// Whether to serve metrics, which have no authentication, beyond loopback or in a cluster with
+    /// TLS.
+    pub plain_metrics: bool,
 }
 
 impl WorkerOptions {
@@ -107,6 +116,7 @@ impl WorkerOptions {
             metrics: None,
             control_group: None,
             secures_links: None,
+            plain_metrics: false,
         }
     }
 
@@ -190,6 +200,13 @@ pub enum WorkerError {
     /// Links require TLS, but the worker has no server certificate.
     #[error("links with TLS require a server certificate")]
     NoCertificate,
+    /// A port would accept anyone, and the options do not say that it should.
+    #[error("{0}")]
+    OpenPort(String),
+    /// A loopback address would keep this worker and those on other machines from reaching each
+    /// other.
+    #[error("{0}")]
+    Unreachable(String),
     /// The cluster rejects the worker.
     #[error(transparent)]
     Cluster(#[from] Error),
@@ -216,7 +233,8 @@ impl Worker {
     /// processes and registers there again.
     ///
     /// # Errors
-    /// Fails if the worker cannot listen, or the cluster rejects it: another live worker has this
+    /// Fails if the worker cannot listen, would open a port to anyone, or could not be reached by the
+    /// other workers. Fails if the cluster rejects it: another live worker has this
     /// name, or its access was revoked. Fails with reason `WRONG_CLUSTER` if another cluster, not a
     /// restored one, responds at its endpoints.
     pub async fn run(
@@ -234,14 +252,21 @@ impl Worker {
 
     async fn serve(self, mut end: End<'_>, mut emit: Emit<'_>) -> Result<(), WorkerError> {
         let Self { mut client, name, options, components } = self;
+        let acceptor = ports::checked_acceptor(&options, &components, client.security())?;
         let watchdog =
             Watchdog::of_program(options.aborts_when_stuck).map_err(WorkerError::Thread)?;
         let (groups, metrics) = (control_groups(&options, &name)?, WorkerMetrics::default());
         let _server = serve_metrics(&metrics, options.metrics, &mut emit).await?;
         let listen = |source| WorkerError::Listen { address: options.listen, source };
         let (bound, listener) = bind(options.listen).map_err(listen)?;
-        let acceptor = acceptor(client.security(), options.secures_links)?;
         let profile = profile(&options, &components, bound, &acceptor);
+        let is_address_chosen = options.address.is_some();
+        let joining = Joining { name: &name, profile: &profile, is_address_chosen };
+        tokio::select! {
+            checked = check_address(&joining, &client) => checked?,
+            () = &mut end => return Ok(()),
+        }
+
         let own = holders(&client, &name, &profile, &options.session);
         let mut holder = own(&client);
         loop {
@@ -307,6 +332,17 @@ fn holders<'a>(
     }
 }
 
+/// Checks the worker's address, as soon as the cluster responds.
+async fn check_address(joining: &Joining<'_>, client: &Client) -> Result<(), WorkerError> {
+    loop {
+        match joining.check(client).await {
+            Err(WorkerError::Cluster(error)) => tracing::warn!(%error, "cannot register yet"),
+            checked => return checked,
+        }
+        sleep(RETRY_AFTER).await;
+    }
+}
+
 fn bind(address: SocketAddr) -> io::Result<(SocketAddr, std::net::TcpListener)> {
     let listener = quorate_platform::net::listen(address)?;
     Ok((listener.local_addr()?, listener))
@@ -335,7 +371,13 @@ fn profile(
     bound: SocketAddr,
     acceptor: &Acceptor,
 ) -> WorkerProfile {
-    let address = options.address.clone().unwrap_or_else(|| bound.to_string());
+    let address = match &options.address {
+        Some(address) => match address.strip_suffix(":0") {
+            Some(host) => format!("{host}:{}", bound.port()),
+            None => address.clone(),
+        },
+        None => bound.to_string(),
+    };
     let address = if acceptor.is_plain() { address } else { format!("{SECURED}{address}") };
     WorkerProfile {
         address,
@@ -364,26 +406,6 @@ fn control_groups(
     let group = options.control_group.as_deref();
     let opened = group.map(|group| ControlGroups::open(group, worker).map(Arc::new));
     opened.transpose()
-}
-
-/// Builds the acceptor for inbound links, with or without TLS.
-fn acceptor(security: &Security, secures: Option<bool>) -> Result<Acceptor, WorkerError> {
-    let certificates =
-        security.certificates().filter(|it| secures.unwrap_or_else(|| can_serve(it)));
-    match certificates {
-        // Senders without a certificate present a ticket.
-        Some(certificates) => Ok(Acceptor::of_anybody(Mode::Tls, certificates.clone())?),
-        None if secures == Some(true) => Err(WorkerError::NoCertificate),
-        None => {
-            if security.is_secured() {
-                tracing::warn!(
-                    "anyone who can reach this worker can send it messages, regardless of roles: its links have no TLS, \
-                     which needs a server certificate (`quorate certificate worker NAME --address HOST`)"
-                );
-            }
-            Ok(Acceptor::plain())
-        }
-    }
 }
 
 /// Serves metrics, if an address is configured.

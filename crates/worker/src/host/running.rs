@@ -61,6 +61,8 @@ pub(super) struct WorkerContext {
     pub(super) session_ttl: Duration,
     /// The control groups that limit commands, if configured.
     pub(super) groups: Option<Arc<ControlGroups>>,
+    /// The environment variables that commands do not inherit.
+    pub(super) secret_variables: Arc<[String]>,
 }
 
 impl WorkerContext {
@@ -82,6 +84,7 @@ impl WorkerContext {
             session_ttl: self.session_ttl,
             groups: self.groups.clone(),
             units: command_variables(units).into(),
+            secret_variables: self.secret_variables.clone(),
             kill_at,
             message_bytes_max: self.limits.emitted_bytes_max(),
             security: self.client.security().clone(),
@@ -111,9 +114,8 @@ impl WorkerContext {
         let (store, flow, process) = (self.store(&context), self.flow.clone(), running.id);
         let (placement, max) = (running.placement.subscribe(), self.limits.failed_messages_max);
         let failed = Arc::new(DeadLetterQueue::new(store.clone(), placement.clone(), max));
-        let (problems, shard) = (context.problems.clone(), Shard::of(&running.name.process));
-        let undelivered =
-            Undelivered { flow: flow.clone(), process, failed: failed.clone(), problems };
+        let shard = Shard::of(&running.name.process);
+        let undelivered = Undelivered { flow: flow.clone(), process, failed: failed.clone() };
         let undelivered = undelivered.run(running.is_source);
         let mut recorder = None;
         if !running.is_source {

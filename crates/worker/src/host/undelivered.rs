@@ -1,14 +1,11 @@
-//! Accounts for the messages of a process that reach no handler: they become dead letters, or raise an alert.
+//! Accounts for the messages of a process that reach no handler: they become dead letters.
 
-use std::{sync::Arc, time::Duration};
-
-use tokio::time::sleep;
+use std::sync::Arc;
 
 use crate::{
     failed::{DeadLetterQueue, PendingDeadLetter},
     flow::{ProcessId, Undeliverable, Work},
     message::Cause,
-    problems::{ProblemKind, ProcessProblems},
     shared_flow::SharedFlow,
 };
 
@@ -17,13 +14,12 @@ pub(super) struct Undelivered {
     pub(super) flow: SharedFlow,
     pub(super) process: ProcessId,
     pub(super) failed: Arc<DeadLetterQueue>,
-    pub(super) problems: ProcessProblems,
 }
 
 impl Undelivered {
     /// Never returns.
     pub(super) async fn run(self, is_source: bool) {
-        tokio::join!(self.keep_outputs(), self.report_ports(), self.refuse_input(is_source));
+        tokio::join!(self.keep_outputs(), self.refuse_input(is_source));
     }
 
     /// Stores each undeliverable output in its receiver's dead-letter queue, since a retry must
@@ -41,18 +37,6 @@ impl Undelivered {
                 let letters: Vec<_> = group.iter().map(letter).collect();
                 self.failed.of(group[0].to.clone()).store(&letters).await;
                 self.flow.with(|flow| flow.abandon(self.process, group));
-            }
-        }
-    }
-
-    async fn report_ports(&self) {
-        loop {
-            sleep(Duration::from_secs(1)).await;
-            if let Some(port) = self.flow.with(|flow| flow.take_unconnected_port(self.process)) {
-                let text = format!(
-                    "outputs on port {port:?} are dropped: no connection starts at that port"
-                );
-                self.problems.note(ProblemKind::Output, text);
             }
         }
     }

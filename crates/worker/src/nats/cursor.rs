@@ -91,7 +91,14 @@ mod tests {
     fn a_stored_cursor_is_valid_for_its_stream_and_offset() {
         let (position, detail) = READ.stored("S");
         let of = |position: &Bytes, stream| {
-            Cursor::of(&Resume { position: Some(position.clone()), detail: detail.clone() }, stream)
+            Cursor::of(
+                &Resume {
+                    position: Some(position.clone()),
+                    detail: detail.clone(),
+                    ..Resume::default()
+                },
+                stream,
+            )
         };
         assert_eq!(of(&position, "S"), Ok(Some(READ)));
         assert_eq!(of(&position, "other"), Ok(None));

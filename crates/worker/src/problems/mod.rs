@@ -36,7 +36,6 @@ pub(crate) enum ProblemKind {
     DeadLetters,
     Input,
     Output,
-    Keys,
     Corrupt,
     Lag,
 }
@@ -50,7 +49,6 @@ impl ProblemKind {
             Self::DeadLetters => "dead_letters_growing",
             Self::Input => "input_skipped",
             Self::Output => "output_dropped",
-            Self::Keys => "keys_dropped",
             Self::Corrupt => "state_corrupt",
             Self::Lag => "source_lagging",
         }

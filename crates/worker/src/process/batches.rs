@@ -12,7 +12,7 @@ use super::{
     batch_log::{Batch, Group},
     handler::{Attempts, Handler},
 };
-use crate::{failed::PendingDeadLetter, flow::Work, message::Message, problems::ProblemKind};
+use crate::{failed::PendingDeadLetter, flow::Work, message::Message};
 
 /// An instance that collects messages into batches and calls its component once per batch.
 pub(super) struct BatchInstance {
@@ -108,6 +108,16 @@ impl BatchInstance {
         attempts_max: u32,
     ) -> Result<Option<Arc<Batch>>, Failure> {
         let messages: Vec<&Message> = work.iter().map(|it| &it.message).collect();
+        if self.options.maker.drops_keys
+            && self.options.placement.borrow().downstream.uses_keys
+            && messages.iter().any(|message| !message.key.is_empty())
+        {
+            return Err(Failure::refuse(
+                "this batch command would lose the message's key, which a later process may need; set batch.keys to \
+                 \"line\" or \"group\" to keep it, or to \"drop\" if that is intended",
+            ));
+        }
+
         let mut attempts = Attempts::new();
         let sent = loop {
             self.options.pause.wait().await;
@@ -120,14 +130,6 @@ impl BatchInstance {
         let batch = Arc::new(Batch::new(work, &sent));
         if sent.is_empty() {
             return Ok(Some(batch));
-        }
-        if self.options.maker.drops_keys
-            && self.options.placement.borrow().downstream.uses_keys
-            && messages.iter().any(|message| !message.key.is_empty())
-        {
-            let text = "the outputs of this batch command lose the keys of its messages; set batch.keys to \"line\" or \
-                        \"group\" to keep them, or to \"drop\" if that is intended";
-            self.options.context.problems.note(ProblemKind::Keys, text);
         }
         if records {
             let mut log = self.options.batches.lock().await;

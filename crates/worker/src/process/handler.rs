@@ -1,5 +1,5 @@
-//! Calls a component's code for one instance, and contains its faults: panics, hangs, oversized
-//! outputs.
+//! Calls a component's code for one instance, and contains its faults: panics, hangs, and outputs
+//! that are oversized or would reach no process.
 //!
 //! Invariant: no call begins unless the worker holds the lease on the partition.
 
@@ -7,14 +7,15 @@ use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::FutureExt as _;
-use tokio::time::timeout;
+use tokio::{sync::watch, time::timeout};
 
 use super::{
     AnyProcess, Failure, FailureKind, InstanceOptions, Output, Pause, ProcessContext, ProcessMaker,
     SavedState, pause::CallCounter, pipeline::Pipeline,
 };
 use crate::{
-    backoff::Backoff, flow::Work, message::Message, problems::Retrying, store::next_epoch,
+    backoff::Backoff, directory::Placement, flow::Work, message::Message, problems::Retrying,
+    store::next_epoch,
 };
 
 const RETRY_MAX: Duration = Duration::from_secs(10);
@@ -23,6 +24,7 @@ const RETRY_MAX: Duration = Duration::from_secs(10);
 pub(super) struct Handler {
     maker: ProcessMaker,
     context: ProcessContext,
+    placement: watch::Receiver<Placement>,
     timeout: Option<Duration>,
     /// `None` after a panic or a timeout: the next call creates a new one.
     process: Option<Box<dyn AnyProcess>>,
@@ -46,7 +48,17 @@ impl Handler {
         let process = make(&maker, &context).ok();
         let cancelled_by = maker.hosting.is_none().then(|| options.pause.clone());
         let pipeline = Pipeline::new(maker.pipeline_depth, maker.keeps_state);
-        Self { maker, context, timeout: options.timeout, process, calls, cancelled_by, pipeline }
+        let placement = options.placement.clone();
+        Self {
+            maker,
+            context,
+            placement,
+            timeout: options.timeout,
+            process,
+            calls,
+            cancelled_by,
+            pipeline,
+        }
     }
 
     /// Pipelines messages from `rest`, the remainder of a batch. Call it before handling the first
@@ -122,6 +134,10 @@ impl Handler {
             let why =
                 format!("an output has {bytes} bytes; the worker's message_bytes_max allows {max}");
             return Err(Failure::refuse(why));
+        }
+        let placement = self.placement.borrow();
+        for port in output.ports() {
+            placement.check_port(port).map_err(Failure::refuse)?;
         }
         Ok(output)
     }

@@ -238,6 +238,8 @@ pub(crate) struct ProcessContext {
     pub(crate) groups: Option<Arc<ControlGroups>>,
     /// The environment variables that name the units of the partition's grant.
     pub(crate) units: Arc<[(String, String)]>,
+    /// The environment variables that commands do not inherit.
+    pub(crate) secret_variables: Arc<[String]>,
     /// When commands that were asked to stop are killed, if the grant was revoked.
     pub(crate) kill_at: watch::Receiver<Option<tokio::time::Instant>>,
     /// Maximum size of an emitted message: key and data.

@@ -101,8 +101,8 @@ impl Output {
         Self { state, ..Self::default() }
     }
 
-    /// Sends a message on `port`; `"out"` is the port of edges that name none. On a port without
-    /// edges the message is dropped, with an alert if the process has other outgoing edges.
+    /// Sends a message on `port`; `"out"` is the port of edges that name none. An output on a
+    /// port without edges fails the handled message, unless the process has no outgoing edge at all.
     pub fn send(&mut self, port: &str, data: impl Into<Bytes>) -> &mut Sent {
         self.sent.push(Sent {
             port: port.into(),
@@ -216,6 +216,11 @@ impl Output {
         // Rounded up, so that it never fires early.
         let at_ms = u64::try_from(at.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX);
         self.changes.timers.insert(name.to_owned(), Some(at_ms));
+    }
+
+    /// Returns the port of each output.
+    pub(super) fn ports(&self) -> impl Iterator<Item = &str> {
+        self.sent.iter().map(|sent| &*sent.port)
     }
 
     /// Returns the size of the largest output or response.

@@ -5,6 +5,7 @@
 //! starts there. So delivery is at least once: messages that were in flight when a worker was lost
 //! are submitted again, and none is skipped.
 
+mod cursors;
 mod key_field;
 mod lag;
 mod offset_check;
@@ -18,6 +19,7 @@ mod waiting;
 use std::{
     fmt,
     future::Future,
+    net::SocketAddr,
     panic::{AssertUnwindSafe, catch_unwind},
     sync::Arc,
 };
@@ -27,11 +29,13 @@ use futures::{FutureExt as _, future::BoxFuture};
 use tokio::sync::oneshot;
 
 pub(crate) use self::{
+    cursors::CursorChange,
     key_field::KeyField,
     run::{SourceOptions, run},
 };
 pub use self::{lag::Lag, offset_check::OffsetCheck, rewind::Rewind};
 use crate::{
+    command::ServerOptions,
     message::Cause,
     process::{Failure, ProcessContext},
 };
@@ -124,6 +128,8 @@ pub(crate) enum Item {
     /// Like `Commit`, but later messages get fresh ids: they may differ from what an earlier run
     /// read after the stored position.
     Restart { position: Bytes, detail: Bytes },
+    /// Waits until everything in flight is finished, and then changes the stored cursors, in order.
+    Cursors(Vec<CursorChange>),
 }
 
 impl Item {
@@ -155,6 +161,8 @@ pub(crate) struct Resume {
     pub(crate) position: Option<Bytes>,
     /// Source-specific data stored with the position. Empty if unknown.
     pub(crate) detail: Bytes,
+    /// The names and values that [`Item::Cursors`] has stored.
+    pub(crate) cursors: Vec<(String, Bytes)>,
 }
 
 /// A type-erased source.
@@ -205,6 +213,8 @@ type OpenSource =
 pub(crate) struct SourceMaker {
     open: Arc<OpenSource>,
     pub(crate) key_field: Option<KeyField>,
+    /// Where the source listens, and whom it accepts.
+    pub(crate) port: Option<(SocketAddr, ServerOptions)>,
 }
 
 impl SourceMaker {
@@ -222,7 +232,7 @@ impl SourceMaker {
         + Sync
         + 'static,
     ) -> Self {
-        Self { open: Arc::new(open), key_field: None }
+        Self { open: Arc::new(open), key_field: None, port: None }
     }
 
     fn open(

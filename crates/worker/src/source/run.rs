@@ -19,7 +19,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    AnySource, Item, Lag, Record, Resume, SourceMaker,
+    AnySource, Item, Lag, Record, Resume, SourceMaker, cursors,
     lag::{SAMPLE_EVERY, Trend},
     position::StoredPosition,
     replay::{BOUND_AHEAD_MIN, Replay},
@@ -48,7 +48,7 @@ const IDLE_AFTER: Duration = Duration::from_secs(2);
 /// advances: a poison message must not kill worker after worker.
 const TAKEOVERS_MAX: u64 = 2;
 /// The maximum backoff for a failing source.
-const RETRY_MAX: Duration = Duration::from_secs(10);
+pub(super) const RETRY_MAX: Duration = Duration::from_secs(10);
 /// When a source is stopped: the timeouts for collecting the messages that it has accepted, and for
 /// storing them.
 const CLOSE_MAX: Duration = Duration::from_secs(1);
@@ -88,6 +88,8 @@ struct Running {
     drains: Option<bool>,
     /// The item that waits for capacity.
     ready: Option<Item>,
+    /// The only copy of a message that waits for capacity in the dead-letter queue.
+    failing: Option<(MessageId, Record)>,
     /// The finished messages of this run, numbered from 1.
     done: DoneNumbers,
     /// How many messages of this run the stored offset covers.
@@ -129,6 +131,7 @@ pub(crate) async fn run(options: SourceOptions) {
         source: None,
         drains: None,
         ready: None,
+        failing: None,
         done: DoneNumbers::default(),
         written: 0,
         submitted: VecDeque::new(),
@@ -212,7 +215,8 @@ impl Running {
         let SourceOptions { flow, process, mut stop, hold, held_us, maker, context, .. } =
             self.options.clone();
         let StoredPosition { position, detail, .. } = self.stored.clone();
-        self.source = Some(maker.open(&context, &Resume { position, detail })?);
+        let cursors = cursors::load(&self.options.store).await;
+        self.source = Some(maker.open(&context, &Resume { position, detail, cursors })?);
         let (never, mut backoff) = (AtomicU64::new(0), Backoff::up_to(RETRY_MAX));
         let (mut has_ended, mut retry_at) = (false, None);
         let (waited_us, mut held) = (self.replay.waited_us.clone(), pin!(hold.cancelled()));
@@ -384,6 +388,10 @@ impl Running {
                 })
                 .await;
             }
+            Item::Cursors(changes) => {
+                self.settle().await;
+                cursors::write(&self.options.store, &changes).await;
+            }
             Item::Restart { position, detail } => {
                 self.settle().await;
                 let mut next =
@@ -396,7 +404,8 @@ impl Running {
         self.bytes += bytes;
     }
 
-    /// Submits a message, or makes it a dead letter if it is too large or lacks its key field.
+    /// Submits a message, or makes it a dead letter if it is too large, lacks its key field or has an
+    /// unconnected port.
     async fn admit(
         &mut self,
         id: MessageId,
@@ -408,14 +417,20 @@ impl Running {
         if let Some(Ok(key)) = &key {
             record.key = key.clone();
         }
+        let port = record.port.as_deref().unwrap_or(PORT);
+        let refusal = key
+            .and_then(Result::err)
+            .or_else(|| self.options.placement.borrow().check_port(port).err());
         let (size, max) = (record.size(), self.options.context.message_bytes_max);
         if size > max {
             let why = format!("it has {size} bytes; the worker's message_bytes_max allows {max}");
             self.reject(self.excerpt(id, record, &why), submitted).await;
-        } else if let Some(Err(why)) = key {
+        } else if let Some(why) = refusal {
+            self.failing = is_only_copy.then(|| (id, record.clone()));
             let message = self.outgoing(id, record).message;
             let letter = PendingDeadLetter { message, why: why.into(), is_excerpt: false };
             self.reject(letter, submitted).await;
+            self.failing = None;
         } else {
             submitted.copy = is_only_copy.then(|| Box::new((id, record.clone())));
             let outgoing = self.outgoing(id, record);
@@ -547,6 +562,10 @@ impl Running {
 
     /// Saves the unfinished messages that the source cannot replay.
     async fn spill(mut self) {
+        if let Some(failing) = self.failing.take() {
+            let copy = Some(Box::new(failing));
+            self.submitted.push_back(Submitted { copy, ..Submitted::default() });
+        }
         let mut rest = Vec::from_iter(self.ready.take());
         if let (true, Some(mut source)) = (self.close(), self.source.take()) {
             let deadline = Instant::now() + CLOSE_MAX;

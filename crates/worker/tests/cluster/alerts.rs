@@ -13,18 +13,17 @@ use crate::{name, rig::Rig};
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
-async fn stuck_processes_dropped_outputs_and_failing_sources_are_reported() {
+async fn stuck_processes_and_failing_sources_are_reported() {
     let rig = Rig::start().await;
     rig.set_down(true);
     rig.cluster.client.put("networks/net/position/log", "garbage").await.unwrap();
-    rig.apply("", &["log", "hang", "typo", "sink"]).await;
+    rig.apply("", &["log", "hang", "sink"]).await;
     let mut callers = Vec::new();
-    for process in ["hang", "typo", "sink"] {
+    for process in ["hang", "sink"] {
         let caller = rig.caller(process).await;
         callers.push((caller.send("", process).await.unwrap(), caller));
     }
     rig.alerts("source_failing/net/log", "position/log is corrupt").await;
-    rig.alerts("output_dropped/net/typo", "port \"uot\"").await;
     rig.alerts("process_stuck/net/sink", "the database is down").await;
     rig.alerts("process_stuck/net/hang", "process hang of network net").await;
     rig.cluster.end().await;

@@ -1,11 +1,12 @@
-//! A bad message fails alone, and what fails is kept, or counted and reported.
+//! A bad message fails alone, and what fails is kept, unless its network has chosen to drop it.
 
-use std::sync::atomic::Ordering;
+use std::sync::{Arc, atomic::Ordering};
 
 use quorate_client::entries;
 use quorate_testkit::internal::until;
+use quorate_worker::{Components, Failure, Message, Output, Process, Record, Source};
 
-use crate::rig::Rig;
+use crate::rig::{Controls, Rig};
 
 /// What `network failed --retry` does.
 async fn retry(rig: &Rig) {
@@ -23,14 +24,13 @@ async fn retry_to(rig: &Rig, process: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
-async fn a_full_queue_counts_its_overflow_and_survives_a_retry_in_order() {
+async fn a_queue_that_was_told_to_drop_counts_its_overflow_and_survives_a_retry_in_order() {
     let rig = Rig::start().await;
     rig.controls.refuses.store(true, Ordering::SeqCst);
     rig.feed(0..50);
-    rig.apply("", &["log", "sink"]).await;
+    rig.apply("dead_letter_overflow = 'drop'", &["log", "sink"]).await;
     rig.reaches("position/", 50).await;
     rig.alerts("dead_letters_growing/net/sink", "not today").await;
-    rig.alerts("dead_letter_overflow/net/sink", "dead_letter_overflow = \"block\"").await;
     retry(&rig).await;
     let kept: Vec<_> = rig.letters().await.into_iter().map(|it| it.message.data).collect();
     assert_eq!(kept, (0..20).map(|it| it.to_string()).collect::<Vec<_>>());
@@ -40,11 +40,11 @@ async fn a_full_queue_counts_its_overflow_and_survives_a_retry_in_order() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
-async fn a_blocking_queue_loses_nothing_and_can_be_retried_while_it_blocks() {
+async fn by_default_a_full_queue_waits_loses_nothing_and_can_be_retried() {
     let rig = Rig::start().await;
     rig.controls.refuses.store(true, Ordering::SeqCst);
     rig.feed(0..50);
-    rig.apply("dead_letter_overflow = 'block'", &["log", "sink"]).await;
+    rig.apply("", &["log", "sink"]).await;
     rig.alerts("process_stuck/net/sink", "dead-letter queue is full").await;
     assert!(rig.sum("position/").await <= 20);
     retry(&rig).await;
@@ -179,4 +179,55 @@ async fn redeliver_dead_letters(mut rig: Rig) {
     retry(&rig).await;
     assert_eq!(rig.controls.delivered.lock().len(), 6);
     rig.cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn an_output_on_a_port_without_a_connection_fails_its_message() {
+    let rig = Rig::start().await;
+    rig.feed(0..3);
+    rig.apply("", &["log", "typo", "sink"]).await;
+    rig.reaches("position/", 3).await;
+    let letters = rig.letters().await;
+    assert_eq!(letters.len(), 3);
+    assert!(
+        letters.iter().all(|it| it.process == "typo" && it.message.why.contains("port \"uot\""))
+    );
+    rig.cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn a_graceful_stop_keeps_the_only_copy_of_a_message_that_waits_for_a_full_queue() {
+    let mut rig = Rig::without_workers().await;
+    rig.cluster.limits.failed_messages_max = 0;
+    let controls = rig.controls.clone();
+    let open = move |_: Option<&[u8]>| Ok(Misdirected(controls.clone()));
+    rig.cluster.worker("w1", Components::default().source("posts", open).process("sink", || Idle));
+    rig.feed(0..1);
+    rig.apply("", &["posts", "sink"]).await;
+    until("it is taken", async || rig.controls.input.lock().is_empty()).await;
+    rig.cluster.stop("w1").await;
+
+    rig.cluster.limits.failed_messages_max = 1;
+    rig.worker("w2");
+    until("it is listed as failed", async || rig.letters().await.len() == 1).await;
+    rig.cluster.end().await;
+}
+
+/// A source without offsets that sends on a port without a connection.
+struct Misdirected(Arc<Controls>);
+
+impl Source for Misdirected {
+    async fn next(&mut self) -> Result<Option<Record>, Failure> {
+        Ok(self.0.input.lock().pop_front().map(|line| Record::new(line).port("uot")))
+    }
+}
+
+struct Idle;
+
+impl Process for Idle {
+    async fn handle(&mut self, _: &Message, _: &mut Output) -> Result<(), Failure> {
+        Ok(())
+    }
 }

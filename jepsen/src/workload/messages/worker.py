@@ -69,4 +69,4 @@ def sink(message):
 
 threading.Thread(target=listen, daemon=True).start()
 client = quorate.sync.Client(endpoints, timeout=20.0)
-quorate.run(numbers, work, count, sink, client=client, name=name, ttl=ttl)
+quorate.run(numbers, work, count, sink, client=client, name=name, ttl=ttl, address="127.0.0.1:0", plain=True)

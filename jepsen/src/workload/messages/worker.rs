@@ -67,6 +67,9 @@ impl Worker {
     async fn life(&mut self) -> Option<Life> {
         let client = self.bench.library().ok()?;
         let mut options = WorkerOptions::new(SocketAddr::new(Ipv4Addr::LOCALHOST.into(), 0));
+        // All workers run on the harness's host, which has no server certificate.
+        options.address = Some(options.listen.to_string());
+        options.secures_links = Some(false);
         options.session = SessionOptions::new(TTL);
         // It stands still with its thread alone.
         options.aborts_when_stuck = false;

@@ -129,7 +129,7 @@ fn an_account_that_may_read_only_a_prefix_lists_more_than_one_page_of_it() {
 }
 
 const PIPELINE: &str = r#"
-policy = { partitions = 1, dead_letter_overflow = "block" }
+policy = { partitions = 1 }
 processes = [
   { id = "log", component = "log" },
   { id = "cat", component = "cat" },
@@ -161,6 +161,7 @@ fn a_least_privilege_pipeline_counts_once_when_its_worker_and_the_leader_are_kil
         let mut run = command();
         run.current_dir(secured.cluster.dir()).env("QUORATE_ENDPOINTS", &secured.cluster.endpoints);
         run.args(["--ca", &secured.ca, "--token-file", "token", "worker", "run", "--name", name]);
+        run.args(["--plain", "messages"]);
         Running::start(
             run.args(
                 "--listen 127.0.0.1:0 --ttl 5s --components c.toml --limits failed_messages_max=2"

@@ -3,7 +3,7 @@
 use std::{
     fs,
     io::{Read as _, Write as _},
-    net::TcpStream,
+    net::{SocketAddr, TcpStream},
 };
 
 use quorate_node::config::ReservedPort;
@@ -27,6 +27,7 @@ while read -r line; do
     '"prefix"') printf 'working... ' ;;
     '"nan"') data=NaN ;;
     '"wrong"') id=999 ;;
+    '"misspelt"') data='1, "ouput": 1' ;;
     '"endless"') cat /dev/zero ;;
     '"daemon"') setsid sh -c 'while echo; do sleep 1; done' & sleep 0.2; exit 3 ;;
     '"stubborn"') trap '' TERM; echo $$ > pid; sleep 300 ;;
@@ -79,7 +80,12 @@ impl Chain {
     }
 
     pub(crate) fn worker(&self) -> Running {
+        self.worker_with(&[])
+    }
+
+    fn worker_with(&self, environment: &[(&str, &str)]) -> Running {
         let mut worker = command();
+        worker.envs(environment.iter().copied());
         worker.current_dir(self.0.dir()).args(["--endpoints", &self.0.endpoints]);
         worker.args([
             "--output",
@@ -141,11 +147,11 @@ fn replies_are_parsed_leniently_and_json_is_unchanged() {
 fn a_bad_reply_fails_only_its_message() {
     let chain = Chain::start(&["lines"], "");
     let _worker = chain.worker();
-    for data in ["nan", "wrong", "endless", "daemon"] {
+    for data in ["nan", "wrong", "misspelt", "endless", "daemon"] {
         assert_ne!(chain.request(data).code, Some(0), "{data}");
         assert_eq!(chain.request("good").text(0), "good\n");
     }
-    chain.assert_failed(&["NaN", "expected \"done\"", "longer than", "exit code 3"]);
+    chain.assert_failed(&["NaN", "expected \"done\"", "`ouput`", "longer than", "exit code 3"]);
 }
 
 #[test]
@@ -193,19 +199,81 @@ fn a_graceful_stop_loses_no_line_in_the_pipe() {
     assert_eq!(chain.lines("out", 3001)[..3001], expected);
 }
 
+/// Posts a number of two digits.
+fn send_post(address: SocketAddr, number: usize) -> TcpStream {
+    let mut stream = until_blocking("it listens", || TcpStream::connect(address).ok());
+    stream.set_read_timeout(Some(DEADLINE)).unwrap();
+    write!(stream, "POST / HTTP/1.0\r\ncontent-length: 2\r\n\r\n{number}").unwrap();
+    stream
+}
+
+/// Returns the response to a post, which is empty if the connection broke.
+fn response(mut stream: TcpStream) -> String {
+    let mut response = String::new();
+    let _ = stream.read_to_string(&mut response);
+    response
+}
+
+#[test]
+#[ignore = "slow"]
+fn by_default_no_post_is_acknowledged_that_a_crash_can_lose() {
+    let port = ReservedPort::new().unwrap();
+    let address = port.address();
+    let components = format!(
+        r#"[posts]
+source.http = '{address}'
+[stalls]
+batch = {{}}
+command = ["sh", "-c", "read -r line; [ $line = 10 ] || {{ echo > stalled; sleep 300; }}; echo $line"]"#
+    );
+    let chain = Chain::start(&["posts", "stalls", "out"], &components);
+    let worker = chain.worker();
+    assert!(response(send_post(address, 10)).contains(" 200 "));
+    assert_eq!(fs::read(chain.0.dir().join("out")).unwrap(), b"10\n");
+
+    let in_flight = send_post(address, 11);
+    chain.lines("stalled", 1);
+    drop(worker);
+    assert_eq!(response(in_flight), "");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_batch_command_fails_a_message_whose_key_it_would_lose_before_state() {
+    let chain = Chain::start(&["cat", "lines"], "[cat]\ncommand = ['cat']\nbatch = {}");
+    let _worker = chain.worker();
+    chain.0.run_with(&["network", "send", "n", "cat", "--keyed"], b"ann\tkeyed\n").fails(1, &[]);
+    chain.assert_failed(&["batch.keys"]);
+    assert!(!chain.0.run(&["kv", "list", "networks/n/state/"]).text(0).contains("keyed"));
+    chain.0.run_with(&["network", "send", "n", "cat"], b"keyless\n").text(0);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_program_inherits_neither_credentials_nor_the_secrets_of_other_components() {
+    let components = r#"
+[show]
+source.command = ["sh", "-c", 'echo "$BILLING,$TENANT,$QUORATE_PROFILE,$OTHER"']
+[billing]
+sink.http = "http://127.0.0.1:1/"
+request = { bearer_token.env = "BILLING", headers.X-Tenant.env = "TENANT" }
+"#;
+    let chain = Chain::start(&["show", "out"], components);
+    chain.write("profile.toml", "");
+    let secrets = [("BILLING", "a"), ("TENANT", "b"), ("QUORATE_PROFILE", "profile.toml")];
+    let _worker = chain.worker_with(&[&secrets[..], &[("OTHER", "kept")]].concat());
+    assert_eq!(chain.lines("out", 1), [",,,kept"]);
+}
+
 #[test]
 #[ignore = "slow"]
 fn a_graceful_stop_loses_no_accepted_post() {
     let port = ReservedPort::new().unwrap();
     let address = port.address();
-    let chain =
-        Chain::start(&["posts", "gate", "out"], &format!("[posts]\nsource.http = '{address}'"));
+    let posts = format!("[posts]\nsource.http = '{address}'\nrespond = 'accepted'");
+    let chain = Chain::start(&["posts", "gate", "out"], &posts);
     let post = |number: usize| {
-        let mut stream = until_blocking("it listens", || TcpStream::connect(address).ok());
-        stream.set_read_timeout(Some(DEADLINE)).unwrap();
-        write!(stream, "POST / HTTP/1.0\r\ncontent-length: 2\r\n\r\n{number}").unwrap();
-        let mut response = String::new();
-        stream.read_to_string(&mut response).unwrap();
+        let response = response(send_post(address, number));
         assert!(response.contains(" 202 "), "{response}");
     };
     for numbers in [10..20, 20..30] {

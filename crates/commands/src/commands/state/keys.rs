@@ -17,7 +17,7 @@ use crate::{
 /// Areas that belong to sessions, to the definition, or to the command itself.
 const RESERVED: [&str; 5] = ["deploy", "problems", "status", "suspend", "suspended"];
 /// The areas that store a source's offset.
-pub(super) const OFFSET: [&str; 3] = ["position", "sent", "source"];
+pub(super) const OFFSET: [&str; 4] = ["position", "sent", "source", "cursors"];
 
 /// The non-empty key ranges of a network or of some of its processes.
 #[derive(Debug, Default)]

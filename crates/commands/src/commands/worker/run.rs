@@ -9,7 +9,7 @@ use quorate_worker::{Components, Worker, WorkerError, WorkerEvent, WorkerLimits,
 use serde::Serialize;
 
 use crate::{
-    args::{DeclaredWorker, LogFormat, WorkerRun},
+    args::{DeclaredWorker, LogFormat, WorkerPort, WorkerRun},
     bench::with_word_count,
     commands::Context,
     dev::sample,
@@ -51,6 +51,13 @@ pub(super) async fn run(context: &Context, args: WorkerRun) -> Result<()> {
         let set = limits.set(name, value);
         set.map_err(|error| Failure::usage(format!("--limits {name}: {error}")))?;
     }
+    let secures_links = match (args.plain.contains(&WorkerPort::Messages), args.secure_links) {
+        (true, Some(true)) => {
+            return Err(Failure::usage("--plain messages contradicts --secure-links true").into());
+        }
+        (true, _) => Some(false),
+        (false, given) => given,
+    };
     let DeclaredWorker { name, capacity, labels, networks, ttl } = args.declared;
     let options = WorkerOptions {
         address: args.address,
@@ -60,7 +67,8 @@ pub(super) async fn run(context: &Context, args: WorkerRun) -> Result<()> {
         limits,
         metrics: args.metrics,
         control_group: args.control_group,
-        secures_links: args.secure_links,
+        secures_links,
+        plain_metrics: args.plain.contains(&WorkerPort::Metrics),
         ..WorkerOptions::new(args.listen)
     }
     .serving(&networks);

@@ -1,4 +1,4 @@
-//! Problems of running networks: what workers report, discarded dead letters, and partitions that are not released.
+//! Problems of running networks: what workers report, and partitions that are not released.
 //!
 //! Workers write `networks/NETWORK/problems/CHECK/PROCESS/WORKER` only for problems that have
 //! persisted or are final, so these checks raise an alert at the first finding.
@@ -20,21 +20,19 @@ use crate::{
 };
 
 /// The names of `ProblemKind` in the worker.
-const REPORTED: [&str; 9] = [
+const REPORTED: [&str; 8] = [
     "process_stuck",
     "source_failing",
     LINK,
     "dead_letters_growing",
     "input_skipped",
     "output_dropped",
-    "keys_dropped",
     "state_corrupt",
     LAGGING,
 ];
 const LAGGING: &str = "source_lagging";
 const LINK: &str = "link_failing";
 const UNKNOWN_LINK: &str = "link_unknown";
-const OVERFLOW: &str = "dead_letter_overflow";
 /// Twice a worker's default `move_max`.
 const RELEASING_MS_MAX: u64 = 10_000;
 /// Longer than it takes to replace a lost worker.
@@ -45,7 +43,7 @@ const PER_NETWORK_MAX: usize = 100;
 pub(super) fn checks() -> impl Iterator<Item = Arc<dyn HealthCheck>> {
     REPORTED
         .into_iter()
-        .chain([OVERFLOW, UNKNOWN_LINK])
+        .chain([UNKNOWN_LINK])
         .map(|name| -> Arc<dyn HealthCheck> { Arc::new(Reported(name)) })
 }
 
@@ -64,7 +62,6 @@ impl HealthCheck for Reported {
     async fn check(&self, context: &HealthContext) -> Result<Findings, String> {
         let state = context.state();
         Ok(match self.0 {
-            OVERFLOW => overflows(state),
             UNKNOWN_LINK => link::unreported(context),
             LINK => {
                 let is_news = |worker: &str| !link::explains(state, worker, context.now_ms());
@@ -89,22 +86,6 @@ fn reported(state: &State, check: &str, wanted: impl Fn(&str) -> bool) -> Findin
         Some((format!("{network}/{process}"), Finding::new(Severity::Warning, message)))
     };
     entries(state, &format!("problems/{check}")).into_iter().filter_map(finding).collect()
-}
-
-fn overflows(state: &State) -> Findings {
-    let finding = |(network, process, count): (String, String, String)| {
-        let message = format!(
-            "process {process} of network {network} has discarded failed messages: its dead-letter queue was full. The \
-             policy dead_letter_overflow = \"block\" applies backpressure instead. `quorate network failed {network}` shows \
-             the count; --retry or --drop clears this alert"
-        );
-        let value = count.parse().unwrap_or(0);
-        (
-            format!("{network}/{process}"),
-            Finding { value, ..Finding::new(Severity::Warning, message) },
-        )
-    };
-    entries(state, "overflow").into_iter().map(finding).collect()
 }
 
 /// Returns (network, key suffix, value) for the entries below `networks/NETWORK/AREA/`, as

@@ -1,4 +1,4 @@
-//! TLS and authentication of an HTTP source.
+//! Who may post to an HTTP source: TLS, tokens, and the refusal of foreign web pages.
 //!
 //! The source has its own tokens, separate from those of accounts: a worker must never see a token
 //! that coordinators accept.
@@ -11,7 +11,7 @@ use std::{hint::black_box, io, net::SocketAddr, path::PathBuf, sync::Arc, time::
 use axum::{
     extract::connect_info::Connected,
     http::{
-        HeaderMap, StatusCode,
+        HeaderMap, StatusCode, Uri,
         header::{AUTHORIZATION, WWW_AUTHENTICATE},
     },
     response::{IntoResponse as _, Response},
@@ -20,12 +20,15 @@ use axum::{
 use futures::{StreamExt as _, TryStreamExt as _, stream::BoxStream};
 use quorate_client::access::security::Security;
 use quorate_http::Secret;
-use quorate_tls::{Accepted, Acceptor, Certificates, Files, Mode, Stream};
+use quorate_tls::{
+    Accepted, Acceptor, Certificates, Files, Mode, Stream,
+    internal::{Foreign, Site},
+};
 use serde::Deserialize;
 use tokio::{net::TcpListener, sync::Mutex, task::spawn_blocking, time::Instant};
 use tokio_stream::wrappers::TcpListenerStream;
 
-use crate::{link::can_serve, process::Failure};
+use crate::{host::needs_authentication, link::can_serve, process::Failure};
 
 /// How long tokens are cached.
 const TOKENS_FRESH: Duration = Duration::from_secs(1);
@@ -39,6 +42,12 @@ pub(in super::super) struct ServerTable {
     tls: Option<TlsTable>,
     /// One token on each line.
     bearer_token: Option<Secret>,
+    /// The user's choice to do without a token or TLS, wherever the source listens.
+    #[serde(default)]
+    plain: bool,
+    /// The host names under which a source without a token is reached.
+    #[serde(default)]
+    names: Vec<String>,
 }
 
 #[derive(Debug, Clone, Deserialize)]
@@ -63,9 +72,11 @@ impl ServerTable {
 
 /// A [`ServerTable`] whose files were checked.
 #[derive(Debug, Clone, Default)]
-pub(in super::super) struct ServerOptions {
+pub(crate) struct ServerOptions {
     tls: Tls,
     tokens: Option<Arc<Tokens>>,
+    is_plain: bool,
+    names: Vec<String>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -111,26 +122,24 @@ impl ServerOptions {
             }
             Ok(Arc::new(Tokens { secret, read: Mutex::new((Instant::now(), Some(lines))) }))
         });
-        Ok(Self { tls, tokens: tokens.transpose()? })
+        Ok(Self { tls, tokens: tokens.transpose()?, is_plain: table.plain, names: table.names })
     }
 
-    /// Returns a warning if the source is unprotected. A loopback address is trusted unless the
-    /// cluster has TLS.
-    pub(super) fn exposure(
-        &self,
-        address: SocketAddr,
-        security: &Security,
-    ) -> Option<&'static str> {
-        let is_local = address.ip().is_loopback();
-        match (&self.tokens, &self.tls) {
-            (None, _) if !is_local || security.is_secured() => Some(
-                "anyone who can reach this HTTP source can post to it: set server.bearer_token and server.tls",
-            ),
-            (Some(_), Tls::Off) if !is_local => {
-                Some("this HTTP source receives its token without TLS: set server.tls")
+    /// Fails if the source would be unprotected at `address`, and the user has not chosen that.
+    pub(crate) fn check(&self, address: SocketAddr, security: &Security) -> Result<(), String> {
+        let (harm, remedy) = match (&self.tokens, &self.tls) {
+            _ if self.is_plain => return Ok(()),
+            (None, _) if needs_authentication(address, security) => {
+                ("accepts anyone, without authentication", "server.bearer_token and server.tls")
             }
-            _ => None,
-        }
+            (Some(_), Tls::Off) if !address.ip().to_canonical().is_loopback() => {
+                ("receives its token unencrypted", "server.tls")
+            }
+            _ => return Ok(()),
+        };
+        Err(format!(
+            "the HTTP source {address} {harm}: set {remedy}, or, if only trusted machines can reach it, server.plain = true"
+        ))
     }
 
     pub(super) fn accept(
@@ -155,16 +164,19 @@ impl ServerOptions {
         Ok(Incoming(acceptor.accept_all(sockets, HANDSHAKES_MAX).boxed()))
     }
 
-    /// Returns the error response if a request fails the TLS or token check.
+    /// Returns the error response if a request lacks TLS or a token, or comes from a foreign web page.
     pub(super) async fn refusal(
         &self,
         transport: Transport,
+        uri: &Uri,
         headers: &HeaderMap,
     ) -> Option<Response> {
         if transport.lacks_tls {
             return Some((StatusCode::BAD_REQUEST, "this port requires HTTPS\n").into_response());
         }
-        let Some(lines) = self.tokens.as_ref()?.current().await else {
+        // A foreign page has no token, so a source that needs one may be reached under any name.
+        let Some(tokens) = &self.tokens else { return self.foreign_page(uri, headers) };
+        let Some(lines) = tokens.current().await else {
             let why = "the source cannot read its tokens\n";
             return Some((StatusCode::SERVICE_UNAVAILABLE, why).into_response());
         };
@@ -176,6 +188,21 @@ impl ServerOptions {
         }
         let why = "a valid token is required in the header `Authorization: Bearer TOKEN`\n";
         Some((StatusCode::UNAUTHORIZED, [(WWW_AUTHENTICATE, "Bearer")], why).into_response())
+    }
+
+    fn foreign_page(&self, uri: &Uri, headers: &HeaderMap) -> Option<Response> {
+        let site = Site { names: &self.names, is_secured: !matches!(self.tls, Tls::Off) };
+        let why = match site.check(uri, headers).err()? {
+            // A browser always names the host.
+            Foreign::Host("") if !headers.contains_key("origin") => return None,
+            Foreign::Host(host) => format!(
+                "this source is not known as {host:?}: use its address, or add the name to server.names\n"
+            ),
+            Foreign::Site | Foreign::Origin { .. } => {
+                "posts from web pages of other origins are refused\n".to_owned()
+            }
+        };
+        Some((StatusCode::FORBIDDEN, why).into_response())
     }
 }
 
@@ -234,17 +261,39 @@ mod tests {
     }
 
     #[test]
-    fn an_exposed_source_is_reported() {
-        for (text, address, expected) in [
-            ("", "127.0.0.1:1", None),
-            ("", "0.0.0.0:1", Some("anyone")),
-            ("tls = true", "0.0.0.0:1", Some("anyone")),
-            ("bearer_token = 't'", "127.0.0.1:1", None),
-            ("bearer_token = 't'", "0.0.0.0:1", Some("this")),
-            ("bearer_token = 't'\ntls = true", "0.0.0.0:1", None),
+    fn an_unprotected_source_beyond_loopback_needs_the_choice_to_be_plain() {
+        for (text, address, is_allowed) in [
+            ("", "127.0.0.1:1", true),
+            ("", "0.0.0.0:1", false),
+            ("plain = true", "0.0.0.0:1", true),
+            ("tls = true", "[::]:1", false),
+            ("bearer_token = 't'", "127.0.0.1:1", true),
+            ("bearer_token = 't'", "0.0.0.0:1", false),
+            ("bearer_token = 't'\ntls = true", "0.0.0.0:1", true),
         ] {
-            let exposure = options(text).exposure(address.parse().unwrap(), &Security::default());
-            assert_eq!(exposure.and_then(|it| it.split(' ').next()), expected, "{text} {address}");
+            let checked = options(text).check(address.parse().unwrap(), &Security::default());
+            assert_eq!(checked.is_ok(), is_allowed, "{text} {address}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_foreign_page_or_host_name_is_refused_unless_it_has_the_token() {
+        for (text, sent, expected) in [
+            ("", "host=127.0.0.1:1", None),
+            ("", "accept=*/*", None),
+            ("", "host=127.0.0.1:1,origin=http://other.test", Some(403)),
+            ("", "host=127.0.0.1:1,origin=null", Some(403)),
+            ("", "host=other.test:1,origin=http://other.test:1", Some(403)),
+            ("names = ['orders.test']", "host=orders.test:1", None),
+            ("bearer_token = 't'", "host=orders.test,authorization=Bearer t", None),
+        ] {
+            let pairs = sent.split(',').map(|pair| pair.split_once('=').unwrap());
+            let headers: HeaderMap = pairs
+                .map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap()))
+                .collect();
+            let transport = Transport { lacks_tls: false };
+            let refusal = options(text).refusal(transport, &Uri::default(), &headers).await;
+            assert_eq!(refusal.map(|it| it.status().as_u16()), expected, "{sent}");
         }
     }
 
@@ -265,7 +314,8 @@ mod tests {
             std::fs::write(&file, lines).unwrap();
             tokio::time::advance(TOKENS_FRESH).await;
             let headers = HeaderMap::from_iter([(AUTHORIZATION, header.parse().unwrap())]);
-            let refusal = options.refusal(Transport { lacks_tls: false }, &headers).await;
+            let refusal =
+                options.refusal(Transport { lacks_tls: false }, &Uri::default(), &headers).await;
             assert_eq!(refusal.map(|it| it.status().as_u16()), expected, "{lines:?} {header}");
         }
     }

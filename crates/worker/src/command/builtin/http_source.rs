@@ -1,6 +1,7 @@
 //! A source that emits the body of each POST to `/`.
 //!
-//! Invariants: a post gets 2xx only after the source's runner has taken it, so nothing accepted waits in a queue here.
+//! Invariants: by default, a post gets 2xx only when its message is finished, so a crash loses none that was acknowledged.
+//! A 202 follows only after the source's runner has taken the post, so nothing accepted waits in a queue here.
 //! Bodies are bounded in size and in the time that they may take to arrive; large ones also share a memory budget.
 
 use std::{net::SocketAddr, pin::pin, sync::Arc, time::Duration};
@@ -9,7 +10,7 @@ use axum::{
     Router,
     body::{Body, HttpBody as _},
     extract::{ConnectInfo, State},
-    http::{HeaderMap, StatusCode, header::RETRY_AFTER},
+    http::{HeaderMap, StatusCode, Uri, header::RETRY_AFTER},
     response::{IntoResponse as _, Response},
     routing::post,
 };
@@ -47,10 +48,10 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(in super::super) enum Respond {
-    /// 202, when the message is in this worker's memory.
-    #[default]
+    /// 202, when the message is in this worker's memory. A crash loses it.
     Accepted,
     /// 200 or 422, when the message and all its downstream messages are finished.
+    #[default]
     Finished,
 }
 
@@ -194,10 +195,11 @@ impl Intake {
 async fn handle(
     State(intake): State<Arc<Intake>>,
     ConnectInfo(transport): ConnectInfo<Transport>,
+    uri: Uri,
     headers: HeaderMap,
     body: Body,
 ) -> Response {
-    if let Some(refusal) = intake.server.refusal(transport, &headers).await {
+    if let Some(refusal) = intake.server.refusal(transport, &uri, &headers).await {
         return refusal;
     }
     let key = Bytes::copy_from_slice(headers.get(KEY_HEADER).map_or(&[], |it| it.as_bytes()));
@@ -256,7 +258,7 @@ mod tests {
     }
 
     async fn request<S: AsyncWrite + Unpin>(mut stream: S, rest: &str) -> S {
-        let request = format!("POST / HTTP/1.1\r\nhost: a\r\nmessage-key: k\r\n{rest}");
+        let request = format!("POST / HTTP/1.1\r\nhost: localhost\r\nmessage-key: k\r\n{rest}");
         stream.write_all(request.as_bytes()).await.unwrap();
         stream
     }
@@ -282,8 +284,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_response_can_wait_for_the_result() {
-        let (mut source, address) = source(Respond::Finished);
+    async fn by_default_the_response_waits_for_the_result() {
+        let (mut source, address) = source(Respond::default());
         for (result, expected) in [(Some(None), 200), (Some(Some("no".into())), 422), (None, 503)] {
             let client = send(address, SMALL).await;
             let Some(Item::Message { receipt, .. }) = source.take().await else {
@@ -326,10 +328,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn oversized_and_broken_bodies_are_refused() {
+    async fn foreign_oversized_and_broken_posts_are_refused() {
         let (source, address) = source(Respond::Accepted);
         for (rest, expected) in [
             ("content-length: 5\r\n\r\n12345", 413),
+            ("origin: http://other.test\r\ncontent-length: 1\r\n\r\n1", 403),
             ("content-length: 9999999999\r\n\r\n", 413),
             ("transfer-encoding: chunked\r\n\r\n3\r\nabc\r\n3\r\nabc\r\n0\r\n\r\n", 413),
             ("transfer-encoding: chunked\r\n\r\n3\r\nabc\r\nnonsense", 400),

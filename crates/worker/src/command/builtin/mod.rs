@@ -10,9 +10,10 @@ use std::time::Duration;
 
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
+pub(crate) use self::http_server::ServerOptions;
 use self::{command::CommandSource, http_source::HttpSource};
 pub(super) use self::{
-    http_server::{ServerOptions, ServerTable},
+    http_server::ServerTable,
     http_sink::HttpSink,
     http_source::Respond,
     table::{LocalSource, SinkTable, SourceKind, SourceTable},
@@ -54,9 +55,6 @@ pub(super) fn open(
         }
         LocalSource::Http(address) => {
             let incoming = server.accept(http_source::listen(*address)?, &context.security)?;
-            if let Some(exposure) = server.exposure(*address, &context.security) {
-                tracing::warn!(component = spec.component, %address, "{exposure}");
-            }
             let (server, bytes_max) = (server.clone(), context.message_bytes_max);
             Box::new(HttpSource::serve((incoming, server), respond, bytes_max, &context.tasks))
         }

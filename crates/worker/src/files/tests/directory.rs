@@ -3,7 +3,11 @@
 use std::os::unix::fs::symlink;
 
 use super::*;
-use crate::files::ledger::{CURSORS_MAX, parse_position};
+use crate::files::{
+    ledger::{CURSORS_MAX, Ledger, parse_position},
+    source::{decode_detail, encode_detail},
+    stat::Stat,
+};
 
 #[test]
 fn a_replay_keeps_its_order_when_files_arrive_or_grow() {
@@ -76,23 +80,89 @@ fn bad_files_do_not_block_others() {
     assert_eq!(run.read(), "2");
 }
 
-#[test]
-fn many_files_are_remembered_in_bounded_space() {
+const MANY: usize = CURSORS_MAX + 400;
+
+/// A source that has read more files than its ledger holds. The hidden file `.late` is older than all.
+fn after_many_files() -> Run {
     let mut run = Run::new(Kind::Directory);
-    for prefix in ["z", "a"] {
-        let names: Vec<_> = (0..CURSORS_MAX + 400).map(|it| format!("{prefix}{it:04}")).collect();
-        tick();
-        names.iter().rev().for_each(|name| run.append(name, format!("{name}\n")));
-        let read = run.read();
-        let mut read: Vec<_> = read.split(' ').collect();
-        read.sort_unstable();
-        assert!(read == names);
+    run.write(".late", "late\n");
+    tick();
+    let names: Vec<_> = (0..MANY).map(|it| format!("f{it:04}")).collect();
+    names.iter().rev().for_each(|name| run.write(name, format!("{name}\n")));
+    assert!(run.read() == names.join(" "));
+    assert!(!run.stored.cursors.is_empty() && run.stored.detail.len() < 64 * CURSORS_MAX);
+    run
+}
+
+#[test]
+fn among_many_files_only_new_lines_are_read() {
+    for stops in [false, true] {
+        let mut run = after_many_files();
+        if stops {
+            run.stop();
+        }
+        run.rename(".late", "a");
+        File::open(run.path("f0000")).unwrap().set_modified(SystemTime::now()).unwrap();
+        run.append("f0001", "grown\n");
+        run.rename("f0002", "renamed");
+        run.write("f0003.gz", gzip("f0003\n"));
+        fs::remove_file(run.path("f0003")).unwrap();
+        assert_eq!(run.read(), "late grown");
         run.stop();
         assert_eq!((run.read().as_str(), run.warnings.as_str()), ("", ""));
     }
-    run.append("z0000", "grown\n");
-    assert_eq!(run.read(), "grown");
-    assert!(run.stored.detail.len() < 64 * CURSORS_MAX);
+}
+
+#[test]
+fn a_crash_among_many_files_replays_the_unfinished_lines_with_their_ids() {
+    let mut run = after_many_files();
+    for index in [CURSORS_MAX - 1, CURSORS_MAX + 100, CURSORS_MAX + 300] {
+        run.crash_after(index);
+        assert_eq!(run.read().split(' ').count(), MANY - index - 1);
+        assert_eq!(run.stored.id, (0, u32::try_from(MANY).unwrap()));
+    }
+}
+
+#[test]
+fn stored_cursors_end_with_their_files_or_a_rewind() {
+    let mut run = after_many_files();
+    run.stop();
+    for number in 2..MANY {
+        fs::remove_file(run.path(&format!("f{number:04}"))).unwrap();
+    }
+    assert_eq!((run.read().as_str(), run.stored.cursors.len()), ("", 2));
+    run.stop();
+    run.stored.position = None;
+    run.stored.detail = Bytes::new();
+    assert_eq!((run.read().as_str(), run.stored.cursors.len()), ("f0000 f0001", 0));
+}
+
+#[test]
+fn the_watermark_of_an_earlier_release_becomes_cursors() {
+    let mut run = Run::new(Kind::Directory);
+    run.write(".late", "late\n");
+    run.write("b", "1\n");
+    run.write("c.gz", gzip("2\n"));
+    run.write("d", "3\n");
+    assert_eq!(run.read(), "1 2 3");
+    run.write("e", "4\n");
+    assert_eq!(run.read(), "4");
+    run.stop();
+    let mut ledger: Ledger = decode_detail(&run.stored.detail).unwrap();
+    for name in ["b", "c.gz", "d"] {
+        ledger.cursors.remove(std::ffi::OsStr::new(name));
+        ledger.watermark.include(name.as_ref(), &Stat::at(&run.path(name)).unwrap());
+    }
+    run.stored.detail = encode_detail(&ledger);
+
+    tick();
+    run.rename(".late", "a");
+    assert_eq!(run.read(), "late");
+    run.stop();
+    run.append("b", "grown\n");
+    run.settle("c.gz");
+    run.settle("d");
+    assert_eq!((run.read().as_str(), run.warnings.as_str()), ("grown", ""));
 }
 
 #[test]

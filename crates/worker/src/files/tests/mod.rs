@@ -6,9 +6,11 @@ mod formats;
 mod sink;
 
 use std::{
+    collections::BTreeMap,
     fs::{self, File},
     io::{self, Write as _},
     path::{Path, PathBuf},
+    rc::Rc,
     time::{Duration, SystemTime},
 };
 
@@ -20,7 +22,7 @@ use super::{
     follow::{Follower, Mode},
     source::{Batch, Poller},
 };
-use crate::source::{Item, Resume};
+use crate::source::{CursorChange, Item, Resume};
 
 const BYTES_MAX: usize = 10_000;
 
@@ -37,6 +39,7 @@ const KINDS: [Kind; 3] = [Kind::File, Kind::Follow, Kind::Directory];
 struct Stored {
     position: Option<Bytes>,
     detail: Bytes,
+    cursors: Rc<BTreeMap<String, Bytes>>,
     /// Stands for the message id: the number of restarts and of messages.
     id: (u32, u32),
 }
@@ -87,7 +90,8 @@ impl Run {
 
     fn poll(&mut self) -> io::Result<Batch> {
         let Stored { position, detail, .. } = self.stored.clone();
-        let (resume, log) = (Resume { position, detail }, self.path("log"));
+        let cursors = BTreeMap::clone(&self.stored.cursors).into_iter().collect();
+        let (resume, log) = (Resume { position, detail, cursors }, self.path("log"));
         let poller = self.poller.get_or_insert_with(|| match self.kind {
             Kind::File => Box::new(Follower::new(log, Mode::File, BYTES_MAX, &resume).unwrap()),
             Kind::Follow => Box::new(Follower::new(log, Mode::Follow, BYTES_MAX, &resume).unwrap()),
@@ -125,12 +129,23 @@ impl Run {
                 self.warnings += &why;
                 (record.position, detail, Some("!".to_owned()))
             }
+            Item::Cursors(changes) => {
+                let cursors = Rc::make_mut(&mut self.stored.cursors);
+                for change in changes {
+                    match change {
+                        CursorChange::Put { name, value } => cursors.insert(name, value),
+                        CursorChange::Delete { name } => cursors.remove(&name),
+                    };
+                }
+                return None;
+            }
             Item::Restart { position, detail }
             | Item::Commit { position, detail }
             | Item::Progress { position, detail } => (position, detail, None),
         };
         let id = (restarts, self.stored.id.1 + u32::from(line.is_some()));
-        self.stored = Stored { position: Some(position), detail, id };
+        self.stored =
+            Stored { position: Some(position), detail, cursors: self.stored.cursors.clone(), id };
         line.inspect(|_| self.history.push(self.stored.clone()))
     }
 

@@ -147,6 +147,7 @@ impl Incarnation {
                 watchdog,
                 session_ttl: options.session.ttl,
                 groups,
+                secret_variables: components.secret_variables.iter().cloned().collect(),
             },
             directory: Directory::default(),
             placements: BTreeMap::new(),
