@@ -31,4 +31,4 @@ def count(message: quorate.Message) -> None:
 
 
 if __name__ == "__main__":
-    quorate.run(quorate.Network("shop", dead_letter_overflow="block").connect(lines, parse, join, count))
+    quorate.run(quorate.Network("shop").connect(lines, parse, join, count))

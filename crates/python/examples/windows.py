@@ -40,4 +40,4 @@ def total(message: quorate.Message) -> None:
 
 
 if __name__ == "__main__":
-    quorate.run(quorate.Network("clicks", dead_letter_overflow="block").connect(clicks, window, total))
+    quorate.run(quorate.Network("clicks").connect(clicks, window, total))

@@ -39,7 +39,7 @@ def name(text: str) -> str:
     return re.sub("[^A-Za-z0-9._-]", "-", text)
 
 
-network = quorate.Network("workflow", partitions=1, dead_letter_overflow="block")
+network = quorate.Network("workflow", partitions=1)
 tasks = json.loads(FILE.read_text())["workflow"]["specification"]["tasks"]
 for one in tasks:
     files = {"reads": [*map(name, one.get("inputFiles", []))], "writes": [*map(name, one.get("outputFiles", []))]}

@@ -134,7 +134,7 @@ impl Overflow {
         Ok(found.collect())
     }
 
-    /// Resets the count and so clears its alert, unless it has grown since it was listed.
+    /// Resets the count, unless it has grown since it was listed.
     ///
     /// # Errors
     /// Fails if the cluster is unreachable or denies the write.

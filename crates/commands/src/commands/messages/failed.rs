@@ -69,8 +69,8 @@ pub(in crate::commands) async fn failed(context: &Context, args: NetworkFailed) 
         overflows.iter().filter(|it| process.as_ref().is_none_or(|one| *one == it.process))
     {
         output::note(&format!(
-            "warning: process {} discarded {} because its dead-letter queue was full; dead_letter_overflow = \"block\" \
-             in the network's [policy] prevents that",
+            "warning: process {} discarded {} because its dead-letter queue was full, as dead_letter_overflow = \"drop\" \
+             in the network's [policy] allows",
             overflow.process,
             text::count(overflow.discarded, "failed message"),
         ));

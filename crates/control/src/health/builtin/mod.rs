@@ -38,10 +38,8 @@
 //! | `link_unknown` | neither end [reports](docs/concepts/connections.md#alerts) on a link that carries connections |
 //! | `partition_releasing` | a worker does not give up a partition |
 //! | `dead_letters_growing` | a message failed in the last minute |
-//! | `dead_letter_overflow` | failed messages were discarded; stays until `--retry` or `--drop` |
 //! | `input_skipped` | a source had to skip input |
-//! | `output_dropped` | a process with connections sends on a port that has none, or a program writes something that is almost a reply |
-//! | `keys_dropped` | a batch command loses keys that a downstream process may need |
+//! | `output_dropped` | a program writes something that is almost a reply |
 //! | `state_corrupt` | a deduplication record, a timer, a batch record or saved in-flight messages cannot be read |
 //!
 //! Each check is a pure function of its context, in a file named after its subject. To check
