@@ -19,15 +19,14 @@ def program(python: str, name: str, *arguments: str) -> list[str]:
     return [python, "-S", "-c", f"import programs.{name}", *arguments]
 
 
-def components(python: str, source: Table | None, sinks: Mapping[str, Table], version: str) -> Table:
-    keys = {} if " 0.1." in version else {"keys": "line"}
+def components(python: str, source: Table | None, sinks: Mapping[str, Table]) -> Table:
     return {
         "line": {"command": program(python, "lines", "forward")},
         "line-state": {"command": program(python, "lines", "state"), "state": True},
         "line-timer": {"command": program(python, "lines", "timer"), "state": True},
         "line-keeper": {"command": program(python, "lines", "keeper"), "state": True},
         "lookup": {"command": program(python, "lines", "lookup")},
-        "command-batch": {"command": program(python, "batch"), "batch": {"messages": 12, "wait_ms": 30, **keys}},
+        "command-batch": {"command": program(python, "batch"), "batch": {"messages": 12, "wait_ms": 30, "keys": "line"}},
         **({"cli-source": source} if source else {}),
         **{name: {"sink": sink} for name, sink in sinks.items()},
     }

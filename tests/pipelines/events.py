@@ -6,10 +6,13 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from dataclasses import replace
 
+import config
 import observe
 from cluster import RunError, Worker
+from oracle import number_of
 from pipeline import LINGER_S, Pipeline
-from scenario import DRAINING, NETWORK, SOURCE, Event, shard_names
+from scenario import DRAINING, NETWORK, SOURCE, Event, Node, shard_names
+from sinks import REFUSAL
 
 
 def disturb(pipeline: Pipeline, event: Event) -> None:
@@ -22,6 +25,50 @@ def disturb(pipeline: Pipeline, event: Event) -> None:
         time.sleep(LINGER_S)
         pipeline.fault(event.gate, event.held).unlink()
     pipeline.await_running()
+
+
+def fail_for_long(pipeline: Pipeline) -> None:
+    """A sink refuses the last wave until its dead-letter queue is full. The operator then repairs it, and retries."""
+    scenario, cluster = pipeline.scenario, pipeline.cluster
+    name, wave = scenario.failing_sink, len(scenario.events) + 1
+    numbers = {it.number for it in scenario.messages if it.wave == wave}
+    progress = -1
+
+    def is_blocked_or_done() -> bool:
+        nonlocal progress
+        before, progress = progress, pipeline.progress()
+        if progress != before:
+            return False
+        refused = {number_of(it.data) for it in pipeline.servers[name].deliveries()}
+        return numbers <= refused | pipeline.uncertain() or any(
+            name in it and "queue is full" in it for it in observe.alerts(cluster)
+        )
+
+    pipeline.note(f"{name} responds {REFUSAL}")
+    pipeline.servers[name].outage = REFUSAL
+    pipeline.feed(wave)
+    if not pipeline.wait(is_blocked_or_done, 1):
+        raise RunError("silent", f"no alert says that the queue of {name} is full; alerts: {observe.alerts(cluster)}")
+    pipeline.servers[name].outage = None
+    # 1: a poisoned message has failed again.
+    cluster.call("network", "failed", NETWORK, "--process", pipeline.nodes[name].processes[0], "--retry", ok=(0, 1))
+
+
+def rename_in_file(pipeline: Pipeline) -> None:
+    """Gives a source with an offset, and then a process with state, a new id in the network file. Both must be refused."""
+    cluster, prefix = pipeline.cluster, f"networks/{NETWORK}/position/"
+    sources = [it["key"].removeprefix(prefix) for it in cluster.call("kv", "list", prefix) if len(it["value"].split()) > 2]
+    counters = sorted({it.process for saved in observe.saved(cluster).values() for it in saved})
+    network = config.toml(pipeline.network())
+    for process in sources[:1] + counters[:1]:
+        (pipeline.directory / "renamed.toml").write_text(network.replace(f'"{process}"', '"renamed1"'))
+        try:
+            cluster.call("network", "apply", "renamed.toml", "--name", NETWORK)
+        except RunError as error:
+            if f"lacks process {process}," not in error.args[1]:
+                raise
+        else:
+            raise RunError("stranded", f"the cluster has applied a new id for {process}, without what it has stored")
 
 
 def _begin(pipeline: Pipeline, event: Event, after_release: ExitStack) -> None:
@@ -103,11 +150,21 @@ def _change(pipeline: Pipeline, event: Event, after_release: ExitStack) -> None:
         renamed = pipeline.nodes[node.name] = replace(node, suffix="-8" if node.suffix == "-9" else "-9")
         done = background.submit(pipeline.cluster.call, "network", "rename", NETWORK, *node.processes, *renamed.processes)
     elif event.kind == "retarget":
-        done = background.submit(pipeline.apply, replace(node, targets=event.value))
+        done = background.submit(_retarget, pipeline, node, event.value)
     else:
         pipeline.detour = "" if pipeline.detour == node.name else node.name
         done = background.submit(pipeline.apply)
     after_release.callback(done.result)
+
+
+def _retarget(pipeline: Pipeline, node: Node, targets: int) -> None:
+    """The cluster may refuse this only for targets with state. If it does not, the oracle sees what became of the state."""
+    try:
+        pipeline.apply(replace(node, targets=targets))
+    except RunError as error:
+        if not (node.has_state and "start from zero" in error.args[1]):
+            raise
+        pipeline.nodes[node.name] = node
 
 
 def _run_old_code(pipeline: Pipeline) -> None:

@@ -8,7 +8,9 @@ from random import Random
 from scenario import DRAINING, SOURCE, SOURCES, Event, Message, Node, Poison, Scenario, Source
 
 # Any number with which `test_generate.py` passes.
-SALT = 263
+SALT = 10563
+# More than a dead-letter queue holds by default.
+LONG_OUTAGE_MESSAGES = 1050
 STATELESS = ("rust", "line", "python")
 STATEFUL = ("rust-state", "line-state", "python-state")
 TIMERS = ("rust-timer", "line-timer", "python-timer")
@@ -76,9 +78,7 @@ def generate(seed: int) -> Scenario:
         for name, inputs in TOPOLOGIES[topology].items()
     )
     # A keeper's result depends on the order of its messages, and on which of them arrive.
-    nodes = tuple(
-        _keeper(rng, it) if has_keys and source.loses == "never" and _has_one_order(it, nodes) else it for it in nodes
-    )
+    nodes = tuple(_keeper(rng, it) if has_keys and source.acknowledges and _has_one_order(it, nodes) else it for it in nodes)
     nodes += tuple(_collector(rng, it) for it in nodes if it.has_timers or it.rule)
     detour = first_detour = rng.choice(_detours(source, nodes)) if rng.random() < 0.4 else ""
     count = rng.choice((0, 1, 1, 2, 2, 2, 3)) if source.is_live else 1
@@ -96,9 +96,21 @@ def generate(seed: int) -> Scenario:
     window, workers = rng.choice((8, 40, 1000)), rng.randint(1, 2)
     retries_failed = rng.random() < 0.6
     has_tls = seed % 2 == 1
-    return Scenario(
+    scenario = Scenario(
         source, topology, nodes, tuple(messages), tuple(events), window, workers, retries_failed, has_tls, first_detour
     )
+    # It costs ten times the messages, so most seeds go without.
+    return _with_long_outage(rng, scenario) if source.is_live and seed % 3 == 0 else scenario
+
+
+def _with_long_outage(rng: Random, scenario: Scenario) -> Scenario:
+    sinks = [it.name for it in scenario.nodes if it.component == "http-sink"]
+    if not sinks:
+        return scenario
+    first, wave = len(scenario.messages), len(scenario.events) + 1
+    keys = KEYS if scenario.messages[0].key else ("",)
+    more = [_message(rng, first + it, rng.choice(keys), "plain", wave) for it in range(LONG_OUTAGE_MESSAGES)]
+    return replace(scenario, messages=(*scenario.messages, *more), failing_sink=rng.choice(sinks))
 
 
 def _node(rng: Random, name: str, inputs: tuple[str, ...], assigns_keys: bool) -> Node:

@@ -5,9 +5,10 @@ For each message and node, the topology and the dead-letter queue give the least
 for each copy when its timer fires, to a node with state: that count shows whether each timer took effect once. A keeper's
 state and the messages that it accepts are compared with a serial run of each key.
 
-    lost         an accepted message is at every sink, or listed as failed on the way there
+    lost         an acknowledged message is at every sink, or listed as failed on the way there
     undercount   saved state contains every message that passed
     overcount    ... and contains it once
+    split        the state of a key is in one process
     serial       a keeper has the state that handling each key's messages once and in order gives
     kept         once its timers have fired, a process has neither state nor timers in the store
     duplicate    a sink gets a message again only after a process was restarted, and a JetStream stream never does
@@ -21,7 +22,7 @@ state and the messages that it accepts are compared with a serial run of each ke
 
 import json
 import re
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
@@ -46,6 +47,8 @@ class Delivery:
     key: str | None = None
     id: str | None = None
     is_accepted: bool = True
+    # Whether the response makes the message fail.
+    is_refused: bool = False
 
 
 @dataclass(frozen=True)
@@ -75,7 +78,7 @@ class Observed:
     failed: list[DeadLetter] = field(default_factory=list)
     # What was listed before `network failed --retry`.
     retried: list[DeadLetter] = field(default_factory=list)
-    # Messages that the source did not accept, or was allowed to lose.
+    # Messages that the source did not acknowledge.
     uncertain: set[int] = field(default_factory=set)
     # Whether any process was stopped or lost.
     has_restarts: bool = False
@@ -96,14 +99,18 @@ def check(scenario: Scenario, observed: Observed) -> list[Violation]:
             arrived[name, number_of(delivery.data)].append(delivery)
     # By keeper and key. None: it is not known which messages have arrived.
     states: dict[str, dict[str, str | None]] = {it.name: {} for it in scenario.nodes if it.rule}
+    counts = Counter((name, it.number) for name, saved in observed.saved.items() for it in saved)
+    failed, retried = _nodes_by_message(observed.failed), _nodes_by_message(observed.retried)
     for message in scenario.messages:
-        for node, least, most in _bounds(scenario, observed, message, states):
+        failures = _failures(message, failed[message.number], retried[message.number])
+        for node, least, most in _bounds(scenario, observed, message, failures, states):
             if node.is_sink:
                 found += _delivered(node, message, arrived[node.name, message.number], least, most, observed.has_restarts)
             elif node.has_state:
-                found += _counted(observed, node, message, least, most)
+                found += _counted(node, message, counts[node.name, message.number], least, most)
     for node in scenario.nodes:
         found += _contents(scenario, observed, node)
+        found += _split(observed, node)
         found += _serial(observed, node, states.get(node.name, {}))
         if _receives_keys(scenario, node):
             found += _keys(scenario, observed, node)
@@ -113,15 +120,25 @@ def check(scenario: Scenario, observed: Observed) -> list[Violation]:
     return found
 
 
-def _bounds(
-    scenario: Scenario, observed: Observed, message: Message, states: dict[str, dict[str, str | None]]
-) -> Iterator[tuple[Node, int, int]]:
-    """The least and most distinct copies of a message that each node handles successfully. Advances the keepers' `states`."""
-    failed = [it.node for it in observed.failed if number_of(it.data) == message.number]
-    retried = [it.node for it in observed.retried if number_of(it.data) == message.number]
+def _nodes_by_message(letters: list[DeadLetter]) -> dict[int | None, list[str]]:
+    nodes: dict[int | None, list[str]] = defaultdict(list)
+    for letter in letters:
+        nodes[number_of(letter.data)].append(letter.node)
+    return nodes
+
+
+def _failures(message: Message, failed: list[str], retried: list[str]) -> list[str]:
+    """The nodes at which a message may have stopped. After its cure, a retry must get it through."""
     poison = message.poison
     if poison and poison.is_cured and poison.node in retried:
-        failed = [it for it in failed if it != poison.node]
+        return [it for it in failed if it != poison.node]
+    return failed
+
+
+def _bounds(
+    scenario: Scenario, observed: Observed, message: Message, failed: list[str], states: dict[str, dict[str, str | None]]
+) -> Iterator[tuple[Node, int, int]]:
+    """The least and most distinct copies of a message that each node handles successfully. Advances the keepers' `states`."""
     least, most = {SOURCE: int(message.number not in observed.uncertain and SOURCE not in failed)}, {SOURCE: 1}
     # The same for what keepers send on the port `fired`.
     accepted: dict[str, tuple[int, int]] = {}
@@ -161,22 +178,37 @@ def _delivered(
         yield Violation("id-changed", f"{what}: {len(ids)} Idempotency-Keys instead of {most}")
 
 
-def _counted(observed: Observed, node: Node, message: Message, least: int, most: int) -> Iterator[Violation]:
-    processes = [it.process for it in observed.saved.get(node.name, []) if it.number == message.number]
-    what = f"message {message.number} is counted {len(processes)} times at {node.name}"
-    if len(processes) < least:
+def _counted(node: Node, message: Message, count: int, least: int, most: int) -> Iterator[Violation]:
+    what = f"message {message.number} is counted {count} times at {node.name}"
+    if count < least:
         yield Violation("undercount", f"{what} instead of {least}")
-    if len(processes) > most:
+    if count > most:
         yield Violation("overcount", f"{what} instead of {most}")
 
 
+def _split(observed: Observed, node: Node) -> Iterator[Violation]:
+    processes: dict[str, set[str]] = defaultdict(set)
+    for saved in observed.saved.get(node.name, []):
+        processes[saved.key].add(saved.process)
+    for key, owners in processes.items():
+        if len(owners) > 1:
+            yield Violation("split", f"key {key[:20]!r} has started from zero: it has state in {sorted(owners)}")
+
+
+def _refused(observed: Observed, node: str) -> set[int | None]:
+    return {number_of(it.data) for it in observed.deliveries.get(node, []) if it.is_refused}
+
+
 def _dead_letters(scenario: Scenario, observed: Observed) -> Iterator[Violation]:
+    refused = _refused(observed, scenario.failing_sink)
     for letter in dict.fromkeys(observed.retried + observed.failed):
         message = _original(scenario, letter.data)
         if message and message.kind in ("oversized", "long-key"):
             continue
         if not message or not _is_same(message.data, letter.data):
             yield Violation("payload", f"dead letter at {letter.node} was never sent: {letter.data[:60]!r} ({letter.why})")
+        elif letter.node == scenario.failing_sink and message.number in refused:
+            continue
         elif not (message.poison and message.poison.node == letter.node):
             yield Violation("collateral", f"message {message.number} ({message.kind}) failed at {letter.node}: {letter.why}")
 
@@ -224,7 +256,7 @@ def _keys(scenario: Scenario, observed: Observed, node: Node) -> Iterator[Violat
 
 
 def _order(scenario: Scenario, observed: Observed, node: Node) -> Iterator[Violation]:
-    exempt = {number_of(it.data) for it in observed.failed + observed.retried} | observed.uncertain
+    exempt = {number_of(it.data) for it in observed.failed + observed.retried} | observed.uncertain | _refused(observed, node.name)
     if node.is_sink:
         numbers = [number_of(it.data) for it in observed.deliveries.get(node.name, []) if it.is_accepted]
     else:

@@ -4,8 +4,6 @@ A wait fails only after `PATIENCE_S` without any progress. Progress is finite, s
 """
 
 import shutil
-import signal
-import subprocess
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -58,9 +56,8 @@ class Pipeline:
     def start(self) -> None:
         scenario = self.scenario
         sinks = {name: it.table for name, it in self.sinks.items()}
-        version = subprocess.check_output([self.cluster.programs.binary, "--version"], text=True)
         source = {"source": self.source.table, **self.source.options} if self.source.table else None
-        components = config.components(self.cluster.programs.python, source, sinks, version)
+        components = config.components(self.cluster.programs.python, source, sinks)
         (self.directory / "components.toml").write_text(config.toml(components))
         if not scenario.source.is_live:
             self.source.feed(scenario.messages)
@@ -110,15 +107,11 @@ class Pipeline:
         return Observed(deliveries, saved, traces, failed, self.retried, self.uncertain(), has_restarts, kept)
 
     def uncertain(self) -> set[int]:
-        """The messages that need not arrive. Each restart of the source can add those that were fed before it."""
-        hosts = [it for it in self.cluster.workers for entry in it.history() if entry == ("started", SOURCE)]
-        if len(hosts) > self.source_starts:
-            self.source_starts = len(hosts)
-            expired = any(it.lost_session() for it in hosts)
-            crashed = expired or any(it.process.poll() == -signal.SIGKILL for it in hosts)
-            # Lines of a rotated file cannot be replayed either. Only an unplanned restart can coincide with a rotation.
-            rotated = any(it.kind.endswith("-input") for it in self.scenario.events)
-            if {"restart": True, "crash": crashed, "never": expired and rotated}[self.scenario.source.loses]:
+        """The messages that the source has not acknowledged. All others must be accounted for."""
+        if not self.scenario.source.acknowledges:
+            starts = sum(it.history().count(("started", SOURCE)) for it in self.cluster.workers)
+            if starts > self.source_starts:
+                self.source_starts = starts
                 self.at_risk |= self.fed - self.complete()
         return self.at_risk | self.source.unacknowledged
 

@@ -20,8 +20,8 @@ class Source:
     # False: all input exists before the pipeline starts.
     is_live: bool = True
     accepts_oversized: bool = True
-    # When in-flight messages may be lost: "never", at a "crash" of its worker, or at any "restart" of the source.
-    loses: str = "never"
+    # False: nothing tells the producer which messages were taken, so a restart of the source may lose what is in flight.
+    acknowledges: bool = True
 
 
 SOURCES = {
@@ -32,8 +32,8 @@ SOURCES = {
         Source("directory"),
         Source("jetstream", has_keys=True, accepts_oversized=False),
         Source("timer", is_live=False, accepts_oversized=False),
-        Source("command", loses="restart"),
-        Source("http", has_keys=True, loses="crash"),
+        Source("command", acknowledges=False),
+        Source("http", has_keys=True),
         Source("send", has_keys=True, accepts_oversized=False),
         Source("rust", runtime="rust", has_keys=True),
         Source("python", runtime="python", has_keys=True),
@@ -135,6 +135,8 @@ class Scenario:
     has_tls: bool = False
     # The node before which the detour is.
     detour: str = ""
+    # An HTTP sink that responds 404 to one more wave, which is larger than its dead-letter queue.
+    failing_sink: str = ""
 
     @property
     def needs_broker(self) -> bool:
@@ -146,7 +148,8 @@ class Scenario:
             for it in self.nodes
         )
         tls = " with TLS" if self.has_tls else ""
-        return f"{self.source.name} > {self.topology}({components}) [{' '.join(it.kind for it in self.events)}]{tls}"
+        events = [it.kind for it in self.events] + ["long-outage"] * bool(self.failing_sink)
+        return f"{self.source.name} > {self.topology}({components}) [{' '.join(events)}]{tls}"
 
     def describe(self) -> list[str]:
         keys = len({it.key for it in self.messages} - {""})

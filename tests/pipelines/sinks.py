@@ -9,6 +9,9 @@ from cluster import Cluster
 from oracle import Delivery, number_of
 from programs.step import step
 
+# A status that a sink does not retry, so that the message fails.
+REFUSAL = 404
+
 
 class FileSink:
     def __init__(self, cluster: Cluster, name: str) -> None:
@@ -61,7 +64,7 @@ class HttpSink(ThreadingHTTPServer):
         if number is not None and step(self._name, number, str(self._directory)):
             return 422
         outage = self.outage
-        self._received.append(Delivery(data, key, message_id, is_accepted=outage is None))
+        self._received.append(Delivery(data, key, message_id, is_accepted=outage is None, is_refused=outage == REFUSAL))
         with (self._directory / f"{self._name}.posts").open("a") as log:
             log.write(f"message={number} id={message_id} outage={outage}\n")
         return 200 if outage is None else outage

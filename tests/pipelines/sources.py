@@ -5,6 +5,7 @@ import ssl
 import threading
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 import config
@@ -12,6 +13,8 @@ from broker import Broker
 from cluster import CALL_TIMEOUT_S, Cluster, RunError
 from scenario import NETWORK, Message
 from security import SOURCE_TOKEN
+
+KEYLESS_CLIENTS = 8
 
 
 class Driver(ABC):
@@ -55,7 +58,7 @@ class Spool(Driver):
 
 
 class Http(Driver):
-    """Posts each message until the source has certainly or possibly taken it."""
+    """Posts each message once. A response waits for the whole network, so each key has a client of its own."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._address = cluster.reserve_address()
@@ -69,6 +72,13 @@ class Http(Driver):
         cluster.cleanup.callback(self._closed.set)
 
     def feed(self, messages: Sequence[Message]) -> None:
+        clients: dict[str | int, list[Message]] = {}
+        for message in messages:
+            clients.setdefault(message.key or message.number % KEYLESS_CLIENTS, []).append(message)
+        with ThreadPoolExecutor(len(clients)) as pool:
+            list(pool.map(self._post_in_order, clients.values()))
+
+    def _post_in_order(self, messages: Sequence[Message]) -> None:
         for message in messages:
             while not self._closed.is_set() and not self._post(message):
                 self._closed.wait(0.1)
@@ -79,6 +89,7 @@ class Http(Driver):
         return http.client.HTTPConnection(self._address, timeout=CALL_TIMEOUT_S)
 
     def _post(self, message: Message) -> bool:
+        """Returns whether the request was sent."""
         headers = self._headers | ({"Message-Key": message.key.encode()} if message.key else {})
         with closing(self._connection()) as connection:
             try:
@@ -93,11 +104,15 @@ class Http(Driver):
             except (OSError, http.client.HTTPException):
                 self.unacknowledged.add(message.number)
                 return True
-        if status // 100 == 4 and message.kind in ("oversized", "long-key"):
-            self.unacknowledged.add(message.number)
-        elif status // 100 != 2 and status != 503:
+        # 422 acknowledges that the message is listed as failed.
+        if status // 100 == 2 or status == 422:
+            return True
+        if status != 503 and not (status // 100 == 4 and message.kind in ("oversized", "long-key")):
             raise RunError("collateral", f"the source responded to message {message.number} with {status}")
-        return status != 503
+        self.unacknowledged.add(message.number)
+        # A source that is stopping would refuse the rest of the wave in no time.
+        self._closed.wait(0.5)
+        return True
 
 
 class Send(Driver):

@@ -117,3 +117,16 @@ def test_each_timer_takes_effect_once_and_leaves_nothing() -> None:
     assert not rules(replace(seen(POST_A, POST_B), traces={"count": [("count", 1), ("count", 0)]}), timers)
     assert rules(seen(POST_A, POST_B, counted=(1, 1), has_restarts=True), timers) == {"undercount", "overcount"}
     assert rules(replace(seen(POST_A, POST_B), kept={"window": ["state/window/k"]}), timers) == {"kept"}
+
+
+def test_a_key_keeps_its_state_in_one_process() -> None:
+    moved = {"count": [Saved("count-0", "k", 0), Saved("count-1", "k", 1)]}
+    assert rules(replace(seen(POST_A, POST_B), saved=moved)) == {"split"}
+
+
+def test_what_a_failing_sink_refused_is_listed_or_delivered_later() -> None:
+    scenario, refused = replace(CHAIN, failing_sink="sink"), replace(POST_A, is_accepted=False, is_refused=True)
+    assert rules(seen(refused, POST_B), scenario) == {"lost"}
+    assert not rules(replace(seen(refused, POST_B), failed=[DeadLetter("sink", A.data)]), scenario)
+    assert not rules(seen(refused, POST_B, POST_A), scenario)
+    assert rules(replace(seen(POST_B), failed=[DeadLetter("sink", A.data)]), scenario) == {"collateral"}

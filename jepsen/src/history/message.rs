@@ -20,6 +20,18 @@ pub(crate) enum MessageEvent {
         /// How.
         how: String,
     },
+    /// A request to the HTTP source has ended.
+    Posted {
+        /// The number of the post. No number is posted twice.
+        post: u64,
+        /// The status of the response, if there was one.
+        status: Option<u16>,
+    },
+    /// The dead-letter queue had these posts.
+    Listed {
+        /// Their numbers.
+        posts: Vec<u64>,
+    },
     /// The source has stopped, and everything that it had handed in is finished, or time ran out.
     Rest(Rest),
 }
@@ -48,8 +60,11 @@ pub(crate) struct Rest {
     pub(crate) position: u64,
     /// The saved counts, by key.
     pub(crate) counts: BTreeMap<String, u64>,
-    /// How many failed messages are kept.
+    /// How many failed messages `work` keeps.
     pub(crate) failed: u64,
+    /// How often saved state has counted each post, by its number as text.
+    #[serde(default)]
+    pub(crate) posts: BTreeMap<String, u64>,
 }
 
 /// Keys of messages: their numbers, modulo this.
@@ -66,3 +81,6 @@ pub(crate) fn key_of(number: u64) -> String {
 pub(crate) const fn is_refused(number: u64) -> bool {
     number.is_multiple_of(REFUSED_IN)
 }
+
+/// The sink of the posts refuses these: more than its dead-letter queue holds by default.
+pub(crate) const OUTAGE: std::ops::Range<u64> = 200..1_500;

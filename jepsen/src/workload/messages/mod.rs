@@ -1,13 +1,17 @@
-//! Messages through a network whose workers are struck, whose partitions move, and which is cut anew.
+//! Messages through a network whose workers are struck, whose partitions move, and which is cut anew and changed.
 //!
 //! Owns the workers, which are those of the worker library, each on a thread of its own, or those of the Python package: they stand still for longer than their
 //! session lives, are gone from one moment to the next, or leave, and come back under the same name. What their processes do is
 //! written down. Must not know the rules.
 //!
 //! ```text
-//!   numbers (a source) -> work (refuses some) -> count (saves state) -> sink
+//!   numbers (a source) -> work (refuses some) -> [detour1] -> count (saves state) -> sink
+//!   posts (an HTTP source) -> [detour2] -> tally (saves state) -> store (refuses all, for a long time)
 //! ```
+//!
+//! The detours are inserted and removed while messages flow. Sources and dead-letter queues have their default settings.
 
+mod posts;
 mod python;
 mod worker;
 
@@ -37,11 +41,13 @@ use crate::history::{
     What,
     message::{KEYS, MessageEvent, Rest, key_of},
 };
+use posts::Posts;
 use python::PythonWorker;
 use worker::Worker;
 
 const NETWORK: &str = "flow";
-const PROCESSES: [&str; 4] = ["numbers", "work", "count", "sink"];
+const CHAINS: [&[&str]; 2] =
+    [&["numbers", "work", "detour1", "count", "sink"], &["posts", "detour2", "tally", "store"]];
 const WORKERS: usize = 3;
 /// How often something is done to the network.
 const CHANGE_EVERY: Duration = Duration::from_secs(4);
@@ -78,18 +84,30 @@ impl Messages {
 impl Load for Messages {
     fn start(&mut self, clients: &mut JoinSet<()>, stop: &CancellationToken) {
         self.registers.start(clients, stop);
-        for (number, habit) in self.bench.habits.iter().take(WORKERS).enumerate() {
+        let posts = Arc::new(Posts::new(WORKERS).expect("the loopback address has free ports"));
+        for (number, (habit, address)) in
+            self.bench.habits.iter().zip(posts.addresses()).enumerate()
+        {
             let (bench, supply) = (self.bench.clone(), self.supply.clone());
             let (name, seed) = (name(&format!("w{}", number + 1)), habit.seed);
             let (calm, stop) = (stop.clone(), self.stop_workers.clone());
             if bench.python.is_some() {
-                let worker = PythonWorker { bench, name, seed, supply, calm, stop };
+                let worker = PythonWorker { bench, name, address, seed, supply, calm, stop };
                 self.workers.spawn(worker.live());
             } else {
-                let worker = Worker::new(bench, name, seed, supply, calm, stop);
+                let worker = Worker::new(bench, name, address, seed, supply, calm, stop);
                 self.workers.spawn(apart(move || worker.live()));
             }
         }
+        for _ in 0..posts::CLIENTS {
+            clients.spawn(posts.clone().post(self.bench.clone(), stop.clone()));
+        }
+        let operator = posts::operate(self.bench.clone(), self.stop_workers.clone());
+        self.workers.spawn(async move {
+            operator.await;
+            // The ports stay reserved while workers run.
+            drop(posts);
+        });
         let seed = self.bench.habits.first().map_or(0, |habit| habit.seed);
         clients.spawn(changes(self.bench.clone(), seed, stop.clone()));
     }
@@ -105,7 +123,9 @@ impl Load for Messages {
                 while patience.is_left() && position(&client).await != Some(last) {
                     sleep(LOOK_EVERY).await;
                 }
-                if let Some(rest) = rest(&client, last).await {
+                if posts::list_failed(&self.bench, &client).await.is_some()
+                    && let Some(rest) = rest(&client, last).await
+                {
                     self.bench.recorder.add(What::Message(MessageEvent::Rest(rest)));
                 }
             }
@@ -135,20 +155,23 @@ async fn rest(client: &Library, handed_in: u64) -> Option<Rest> {
             counts.insert(key, count);
         }
     }
-    let failed = entries(failed_prefix(&name(NETWORK), None).into_bytes());
+    let failed = entries(failed_prefix(&name(NETWORK), Some(&name("work"))).into_bytes());
     let failed = client.count(failed).await.ok()?.value;
-    Some(Rest { handed_in, position, counts, failed })
+    Some(Rest { handed_in, position, counts, failed, posts: posts::counts(client).await? })
 }
 
 fn name(text: &str) -> Name {
     Name::new(text).expect("letters and digits make a name")
 }
 
-/// Makes the network, and then moves its partitions, cuts it anew and scales it. What is refused, or has no answer, is another
+/// Makes the network, and then moves its partitions, cuts it anew, scales it and changes its paths. What is refused, or has no answer, is another
 /// one's turn.
 async fn changes(bench: Arc<Bench>, seed: u64, stop: CancellationToken) {
     let (Ok(client), mut rng) = (bench.library(), StdRng::seed_from_u64(seed)) else { return };
-    while !stop.is_cancelled() && client.apply_network(&name(NETWORK), spec(3, 1)).await.is_err() {
+    let mut has_detours = false;
+    while !stop.is_cancelled()
+        && client.apply_network(&name(NETWORK), spec(3, 1, has_detours)).await.is_err()
+    {
         sleep(LOOK_EVERY).await;
     }
     while !stop.is_cancelled() {
@@ -156,10 +179,14 @@ async fn changes(bench: Arc<Bench>, seed: u64, stop: CancellationToken) {
             () = sleep(CHANGE_EVERY) => {}
             () = stop.cancelled() => break,
         }
-        match rng.random_range(0..3) {
-            0 => {
+        match rng.random_range(0..4) {
+            choice @ (0 | 1) => {
+                has_detours ^= choice == 1;
                 let (partitions, instances) = (rng.random_range(1..=4), rng.random_range(1..=3));
-                let _ = client.apply_network(&name(NETWORK), spec(partitions, instances)).await;
+                let apply =
+                    client.apply_network(&name(NETWORK), spec(partitions, instances, has_detours));
+                // The cluster completes a pending change without its client.
+                let _ = stop.run_until_cancelled(apply.into_future()).await;
             }
             _ => {
                 let index = rng.random_range(0..3);
@@ -171,19 +198,21 @@ async fn changes(bench: Arc<Bench>, seed: u64, stop: CancellationToken) {
     client.close().await;
 }
 
-fn spec(partitions: u32, instances: u32) -> NetworkSpec {
+fn spec(partitions: u32, instances: u32, has_detours: bool) -> NetworkSpec {
+    let is_present = |id: &&str| has_detours || !id.starts_with("detour");
+    let chains = CHAINS.map(|chain| chain.iter().copied().filter(is_present).collect::<Vec<_>>());
     let process = |id: &str| {
         let parallelism = match id {
             "work" | "count" => Parallelism { min: instances, max: instances },
             _ => Parallelism { min: 1, max: 1 },
         };
-        Process { parallelism, ..Process::new(name(id), id) }
+        Process { parallelism, ..Process::new(name(id), id.trim_end_matches(char::is_numeric)) }
     };
     let edge = |pair: &[&str]| ProcessEdge { from: name(pair[0]), to: name(pair[1]), rate: 1 };
     let strategy = name("round-robin");
     NetworkSpec {
-        processes: PROCESSES.iter().map(|id| process(id)).collect(),
-        connections: PROCESSES.windows(2).map(edge).collect(),
+        processes: chains.iter().flatten().map(|id| process(id)).collect(),
+        connections: chains.iter().flat_map(|chain| chain.windows(2)).map(edge).collect(),
         policy: PartitionPolicy { partitions, strategy, ..PartitionPolicy::default() },
         connection: quorate_core::ConnectionPolicy::default(),
     }

@@ -1,6 +1,7 @@
 //! One worker whose processes are written in Python, and which is a process of its own.
 
 use std::{
+    net::SocketAddr,
     process::Stdio,
     sync::{Arc, atomic::Ordering},
     time::Duration,
@@ -21,11 +22,12 @@ use tokio_util::sync::CancellationToken;
 use super::{
     super::bench::Bench,
     Supply,
+    posts::TOKEN,
     worker::{BLOW_AFTER_MS, TTL},
 };
 use crate::history::{
     What,
-    message::{Handling, MessageEvent},
+    message::{Handling, MessageEvent, OUTAGE},
 };
 
 const SCRIPT: &str = include_str!("worker.py");
@@ -36,6 +38,8 @@ const LEAVES_WITHIN: Duration = Duration::from_secs(30);
 pub(super) struct PythonWorker {
     pub(super) bench: Arc<Bench>,
     pub(super) name: Name,
+    /// Where it runs the HTTP source.
+    pub(super) address: SocketAddr,
     pub(super) seed: u64,
     pub(super) supply: Arc<Supply>,
     /// No more blows.
@@ -79,6 +83,8 @@ impl PythonWorker {
         let mut child = Command::new(python)
             .args(["-c", SCRIPT, self.name.as_str(), &endpoints.join(",")])
             .arg(TTL.as_secs_f64().to_string())
+            .args([self.address.to_string(), TOKEN.to_owned()])
+            .args([OUTAGE.start.to_string(), OUTAGE.end.to_string()])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .kill_on_drop(true)

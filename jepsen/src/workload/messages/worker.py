@@ -1,5 +1,7 @@
-"""A worker of the workload `messages`: NAME ENDPOINTS TTL. Writes what its processes do to its standard output, a line of JSON
-each, and reads from its standard input how many messages there will be."""
+"""A worker of the workload `messages`: NAME ENDPOINTS TTL ADDRESS TOKEN OUTAGE_START OUTAGE_END.
+
+Writes what its processes do to its standard output, a line of JSON each,
+and reads from its standard input how many messages there will be."""
 
 import json
 import signal
@@ -10,6 +12,8 @@ import time
 import quorate
 
 name, endpoints, ttl = sys.argv[1], sys.argv[2], float(sys.argv[3])
+posts = quorate.builtin("posts", source={"http": sys.argv[4]}, server={"bearer_token": sys.argv[5]})
+outage = range(int(sys.argv[6]), int(sys.argv[7]))
 last = 0
 
 
@@ -67,6 +71,25 @@ def sink(message):
     handled("sink", message)
 
 
+@quorate.process
+def detour(message):
+    yield quorate.Send(message.data, key=message.key)
+
+
+@quorate.process(state=True)
+def tally(message):
+    message.save(int(message.state or 0) + 1)
+    handled("tally", message)
+    yield quorate.Send(message.data, key=message.key)
+
+
+@quorate.process
+def store(message):
+    if int(message.text) in outage:
+        raise quorate.Refuse("the store is down")
+    handled("store", message)
+
+
 threading.Thread(target=listen, daemon=True).start()
 client = quorate.sync.Client(endpoints, timeout=20.0)
-quorate.run(numbers, work, count, sink, client=client, name=name, ttl=ttl, address="127.0.0.1:0", plain=True)
+quorate.run(numbers, work, count, sink, posts, detour, tally, store, client=client, name=name, ttl=ttl, address="127.0.0.1:0", plain=True)

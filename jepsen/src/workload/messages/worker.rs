@@ -20,10 +20,11 @@ use tokio_util::sync::CancellationToken;
 use super::{
     super::bench::{Bench, boot_time, live},
     Supply,
+    posts::TOKEN,
 };
 use crate::history::{
     What,
-    message::{Handling, MessageEvent, is_refused, key_of},
+    message::{Handling, MessageEvent, OUTAGE, is_refused, key_of},
 };
 
 /// The time to live of workers' sessions.
@@ -40,6 +41,8 @@ type Life = Pin<Box<dyn Future<Output = Result<(), WorkerError>> + Send>>;
 pub(super) struct Worker {
     bench: Arc<Bench>,
     name: Name,
+    /// Where it runs the HTTP source.
+    address: SocketAddr,
     rng: StdRng,
     supply: Arc<Supply>,
     /// No more blows.
@@ -51,12 +54,13 @@ impl Worker {
     pub(super) fn new(
         bench: Arc<Bench>,
         name: Name,
+        address: SocketAddr,
         seed: u64,
         supply: Arc<Supply>,
         calm: CancellationToken,
         stop: CancellationToken,
     ) -> Self {
-        Self { bench, name, rng: StdRng::seed_from_u64(seed), supply, calm, stop }
+        Self { bench, name, address, rng: StdRng::seed_from_u64(seed), supply, calm, stop }
     }
 
     pub(super) fn live(mut self) {
@@ -132,11 +136,21 @@ impl Worker {
             move || Step { process, bench: bench.clone(), worker: worker.clone() }
         };
         let count = step("count");
+        let tally = step("tally");
+        let posts = format!(
+            "[posts]\nsource = {{ http = '{}' }}\nserver.bearer_token = '{TOKEN}'",
+            self.address
+        );
         Components::default()
             .source("numbers", numbers)
             .process("work", step("work"))
             .process("count", move || Count(count()))
             .process("sink", step("sink"))
+            .process("detour", || Detour)
+            .process("tally", move || Count(tally()))
+            .process("store", step("store"))
+            .with_file(posts.into_bytes())
+            .expect("the table is valid")
     }
 }
 
@@ -181,12 +195,25 @@ impl Step {
 impl Process for Step {
     async fn handle(&mut self, message: &Message, output: &mut Output) -> Result<(), Failure> {
         let (from_us, number) = (now_us(), Self::number(message)?);
+        if self.process == "store" && OUTAGE.contains(&number) {
+            return Err(Failure::refuse("the store is down"));
+        }
         // Long enough for a copy to be beside it.
         sleep(Duration::from_millis(1)).await;
         self.handled(number, from_us);
         if self.process == "work" && is_refused(number) {
             return Err(Failure::refuse("as it is to be"));
         }
+        output.send("out", message.data.clone()).key(message.key.clone());
+        Ok(())
+    }
+}
+
+/// Changes nothing but the ids of the messages after it.
+struct Detour;
+
+impl Process for Detour {
+    async fn handle(&mut self, message: &Message, output: &mut Output) -> Result<(), Failure> {
         output.send("out", message.data.clone()).key(message.key.clone());
         Ok(())
     }
