@@ -256,7 +256,8 @@ def _keys(scenario: Scenario, observed: Observed, node: Node) -> Iterator[Violat
 
 
 def _order(scenario: Scenario, observed: Observed, node: Node) -> Iterator[Violation]:
-    exempt = {number_of(it.data) for it in observed.failed + observed.retried} | observed.uncertain | _refused(observed, node.name)
+    exempt = {number_of(it.data) for it in observed.failed + observed.retried} | observed.uncertain
+    exempt |= _refused(observed, node.name)
     if node.is_sink:
         numbers = [number_of(it.data) for it in observed.deliveries.get(node.name, []) if it.is_accepted]
     else:
