@@ -1,6 +1,7 @@
 """Shards: groups of keys, each owned by one copy of a service at a time."""
 
 import logging
+from asyncio import CancelledError
 from collections.abc import AsyncIterator, Callable, Iterable
 from contextvars import ContextVar
 from dataclasses import dataclass
@@ -78,11 +79,16 @@ class Shard:
         self._native.report_lagging(standby)
 
     async def leaving(self, timeout: float | None = None) -> bool:
-        """Waits up to `timeout` seconds until its handoff has begun or its ownership has ended, and returns whether that happened.
+        """Waits up to `timeout` seconds until its handoff begins or its ownership ends, and returns whether that happened.
 
         Default periodic saves run while the shard's task waits here, and may make it wait longer.
         """
-        is_leaving: bool = await self._native.leaving(timeout)
+        try:
+            is_leaving: bool = await self._native.leaving(timeout)
+        except CancelledError:
+            # A task that limits the wait with `asyncio.timeout` must not continue during a save either.
+            await self._native.leaving(0)
+            raise
         return is_leaving
 
     def give_back(self, error: object) -> None:
@@ -244,7 +250,7 @@ class Router:
         return Route(self._native, key)
 
     def guard(self, number: int) -> Route:
-        """Like `route` for a shard's number, but it waits only for a periodic save: `shard` is None unless it is served here."""
+        """Like `route` for a shard's number, but it waits only for a save: `shard` is None unless it is served here."""
         return Route(self._native, number, is_number=True)
 
     async def wait_for_move(self, key: Text, address: str, timeout: float) -> bool:
@@ -289,10 +295,11 @@ class StateLoss:
 class StatefulShards:
     """This copy's share of a shard set with state, within a `with`. See `Shards.with_state`.
 
-    The end of the `with` saves every shard, and waits for as long as that can still succeed. It raises `Unavailable` if any state
-    was lost, then or earlier, unless `lost` has returned that loss.
+    The end of the `with` saves every shard, and waits for as long as that can still succeed. It raises `Unavailable` if any
+    state was lost, then or earlier, unless `lost` has returned that loss.
 
-    If the main thread enters it and the program has no handler for SIGTERM, that signal saves the shards before it ends the process.
+    If the main thread enters it and the program has no handler for SIGTERM, that signal saves the shards before it ends the
+    process.
     """
 
     def __init__(self, serve: Callable[[], Any], functions: dict[str, Callable[..., Any]]) -> None:
@@ -322,8 +329,8 @@ class StatefulShards:
     def is_ready(self) -> bool:
         """For a readiness probe: true once it serves its first shards, or is owed none.
 
-        It is false while it is cut off from the cluster, while it cannot load any, while its tasks fail and those of other copies
-        do not, and outside `with`.
+        It is false while it is cut off from the cluster, while it cannot load any, while its tasks fail and those of other
+        copies do not, and outside `with`.
         """
         return self._native is not None and self._native.is_ready
 
@@ -349,8 +356,8 @@ class StatefulShards:
 class Shards:
     """This copy's share of a shard set, within a `with`. Iterate over it for `ShardEvent`s; that is optional.
 
-    Once you have started to iterate, keep reading: each handoff waits up to `handoff_timeout` for you to read its `leaving`, and
-    then until you ask for the next event.
+    Once you have started to iterate, keep reading: each handoff waits up to `handoff_timeout` for you to read its `leaving`,
+    and then until you ask for the next event.
 
     >>> async with client.shards("carts", 64, address="10.0.0.7:8080") as carts:
     ...     async with carts.router.route("cart/17") as route:
@@ -440,10 +447,11 @@ class Shards:
         `preload(number)` runs before a planned move, and `load` brings its result up to date; otherwise `preloaded` is None.
         `task(shard, state)` runs between `load` and `save`, as in `with_task`.
 
-        `save` also runs while a shard is served, if a request or the task may have changed it, so it must leave the state usable.
-        That happens every 10 s, or after 100 times the duration of the last save if that is longer, up to 5 minutes. Requests
-        wait meanwhile, and so does the task, in `shard.leaving`. With `save_every`, it runs at that interval in seconds instead,
-        and nothing waits, so it must take a consistent snapshot. With `periodic_saves=False`, a crash loses all changes since `load`.
+        `save` also runs while a shard is served, if a request or the task may have changed it, so it must leave the state
+        usable. That happens every 10 s, or after 100 times the duration of the last save if that is longer, up to 5 minutes.
+        Requests wait meanwhile, and so does the task, in `shard.leaving`. With `save_every`, it runs at that interval in
+        seconds instead, and nothing waits, so it must take a consistent snapshot. With `periodic_saves=False`, a crash loses
+        all changes since `load`.
 
         With `standbys`, 0 to 4, that many other copies run `follow(standby)` for each shard. It builds the state, keeps it
         current, calls `standby.set_ready()`, and returns it once `standby.ended()`. After a promotion, that is `preloaded`.
