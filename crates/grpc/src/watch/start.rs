@@ -146,7 +146,7 @@ impl Hub {
     }
 }
 
-/// Accepts the tokens of this cluster since its `founding`. A switch raises the restore epoch, but keeps the history.
+/// Accepts the tokens of this cluster since its `founding`. A switch raises the restore epoch, but it is the same cluster.
 fn check_identity(
     token: ResumeToken,
     own: ClusterIdentity,

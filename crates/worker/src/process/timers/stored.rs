@@ -25,6 +25,8 @@ const EXPIRY: &str = "expiry";
 /// A run numbers its messages from the revision that it has loaded, shifted by this. That is above
 /// all numbers sent by earlier runs, since far fewer than a million messages share a commit.
 const NUMBER_SHIFT: u32 = 20;
+/// The revisions that fit into one sequence of numbers. A restore skips to higher ones.
+const REVISIONS_PER_SOURCE: u64 = 1 << (63 - NUMBER_SHIFT);
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Entry {
@@ -66,11 +68,9 @@ impl Timers {
         listed: Listed,
         values: &Listing,
     ) -> Self {
-        // A shard's name says which keys it has, so no other run can have unfinished messages of this source.
-        let name = format!("{}/{TIMERS}", store.name.process);
-        let source = Origin::of_source(store.name.network.as_str(), &name, 0, 0).source;
-        let mut timers =
-            Self { source, last: values.revision.get() << NUMBER_SHIFT, ..Self::default() };
+        let name = &store.name;
+        let (source, last) = numbering(name.network.as_str(), &name.process, values.revision.get());
+        let mut timers = Self { source, last, ..Self::default() };
         timers.load_timers(store, listed.timers);
         if let Some(ttl) = ttl {
             let steps = timers.leftovers.valid_steps(store, listed.steps);
@@ -134,10 +134,32 @@ impl Leftovers {
     }
 }
 
+/// Returns the source of a run that has loaded `revision`, and the number before its first message. Receivers drop a number
+/// that its source has settled, so a revision that does not fit begins another source instead of wrapping around.
+fn numbering(network: &str, process: &impl std::fmt::Display, revision: u64) -> (u64, u64) {
+    // A shard's name says which keys it has, so no other run can have unfinished messages of this source.
+    let name = match revision / REVISIONS_PER_SOURCE {
+        0 => format!("{process}/{TIMERS}"),
+        round => format!("{process}/{TIMERS}/{round}"),
+    };
+    let source = Origin::of_source(network, &name, 0, 0).source;
+    (source, (revision % REVISIONS_PER_SOURCE) << NUMBER_SHIFT)
+}
+
 pub(super) fn slot_key(store: &ProcessStore, slot: Slot) -> String {
     format!("{}/{slot}", store.key(TIMERS))
 }
 
 pub(super) fn step_key(store: &ProcessStore, end_ms: u64) -> String {
     format!("{}/{end_ms}", store.key(EXPIRY))
+}
+
+#[test]
+fn a_later_run_has_higher_numbers_or_another_source_at_any_revision() {
+    let revisions = [7, 8, (1 << 43) - 1, 1 << 43, (1 << 44) + 7, 99_158_008_000_002, 1 << 52];
+    let runs = revisions.map(|revision| numbering("net", &"count", revision));
+    for (at, (source, last)) in runs.iter().enumerate() {
+        assert!(runs[..at].iter().all(|earlier| earlier.0 != *source || earlier.1 < *last));
+    }
+    assert_eq!(runs[0], (Origin::of_source("net", "count/timers", 0, 0).source, 7 << 20));
 }
