@@ -53,7 +53,7 @@ pub use crate::{
             run_lock::RunLock,
             witness::witness,
         },
-        policies::drain_serving,
+        policies::{Drain, cordon_serving, cordons_wait_for_room, drain_serving},
         standbys::{preview_loss, resize},
     },
     sessions::locks::own_session::{lock_in_new_session, lock_in_own_session},

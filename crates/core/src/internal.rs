@@ -201,6 +201,14 @@ pub mod policy {
     }
 }
 
+/// The check whether another worker has room for a partition.
+pub mod room {
+    pub use crate::{
+        base::level::WITH_ROOM,
+        registry::room::{Room, is_protected, safe_cordon, without_room},
+    };
+}
+
 /// The entries through which a running network is changed.
 pub mod deployment {
     pub use crate::dataflow::deployment::{

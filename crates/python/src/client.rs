@@ -283,10 +283,17 @@ impl Client {
         self.face.run(py, StatefulShards::serve(set, address, options, self.face)?)
     }
 
-    fn cordon(&self, py: Python<'_>, worker: &str, cordon: bool) -> PyResult<Py<PyAny>> {
+    fn cordon(
+        &self,
+        py: Python<'_>,
+        worker: &str,
+        cordon: bool,
+        force: bool,
+    ) -> PyResult<Py<PyAny>> {
         let (client, worker) = (self.client.checked()?, name(worker)?);
         let call =
             if cordon { client.cordon_worker(&worker) } else { client.uncordon_worker(&worker) };
+        let call = if force { call.force() } else { call };
         self.face.run(py, async move { Ok(call.await?.value) })
     }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_core::{Name, PartitionId, SessionId};
+use quorate_core::{Name, PartitionId, SessionId, internal::room::WITH_ROOM};
 use quorate_proto::{
     ConvertError,
     convert::{self, write::partition_id},
@@ -12,18 +12,20 @@ use quorate_proto::{
 use crate::{
     call::{Call, Carried, Operation, Read, Write, rpc},
     client::Client,
+    cluster::GetStatus,
+    error::Error,
 };
 
 impl Client {
-    /// Drains a worker now, and whenever it registers, until [`Client::uncordon_worker`]. It need not exist. Returns the
-    /// number of partitions that start to move.
+    /// Drains a worker now, and whenever it registers, until [`Client::uncordon_worker`]. It need not exist. It keeps serving
+    /// each partition until another worker has room for it. Returns the number of partitions that are to move.
     pub fn cordon_worker(&self, name: &Name) -> Call<CordonWorker> {
-        Call::new(self, CordonWorker { name: name.clone(), uncordon: false })
+        Call::new(self, CordonWorker { name: name.clone(), uncordon: false, force: false })
     }
 
     /// Ends a cordon and its drain. Fails with `NotFound` if there is none.
     pub fn uncordon_worker(&self, name: &Name) -> Call<CordonWorker> {
-        Call::new(self, CordonWorker { name: name.clone(), uncordon: true })
+        Call::new(self, CordonWorker { name: name.clone(), uncordon: true, force: false })
     }
 
     /// Lists the cordoned names.
@@ -95,6 +97,15 @@ pub struct Hold {
 pub struct CordonWorker {
     name: Name,
     uncordon: bool,
+    force: bool,
+}
+
+impl Call<CordonWorker> {
+    /// Also releases the partitions that fit on no other worker. They stay without an owner.
+    pub fn force(mut self) -> Self {
+        self.operation.force = true;
+        self
+    }
 }
 
 impl Write for CordonWorker {}
@@ -106,6 +117,7 @@ impl Operation for CordonWorker {
     fn request(&self, carried: Carried) -> Self::Request {
         let mut request = v1::CordonRequest::default();
         (request.name, request.uncordon) = (self.name.to_string(), self.uncordon);
+        request.force = self.force;
         request.context = carried.context;
         request
     }
@@ -115,8 +127,54 @@ impl Operation for CordonWorker {
     }
 }
 
-/// Drains a worker, which keeps serving each partition until another worker has room for it. Returns the number of its
-/// partitions.
+/// A drain that has begun.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy)]
+pub struct Drain {
+    /// The number of partitions that are to move.
+    pub moving: u32,
+    /// How many of them fit on no other worker. Coordinators of 0.6.0 do not say.
+    pub without_room: Option<u32>,
+}
+
+/// Like [`Client::cordon_worker`], and also returns how many partitions have no room.
+#[doc(hidden)]
+pub fn cordon_serving(client: &Client, name: &Name) -> Call<CordonServing> {
+    let cordon = CordonWorker { name: name.clone(), uncordon: false, force: false };
+    Call::new(client, CordonServing(cordon))
+}
+
+/// Returns whether the cluster's cordons wait for room. Otherwise a coordinator of 0.6.0 would force them.
+///
+/// # Errors
+/// Fails if no coordinator responds.
+#[doc(hidden)]
+pub async fn cordons_wait_for_room(client: &Client) -> Result<bool, Error> {
+    Ok(Call::new(client, GetStatus).await?.value.level >= WITH_ROOM)
+}
+
+/// See [`cordon_serving`].
+#[doc(hidden)]
+#[derive(Debug, Clone)]
+pub struct CordonServing(CordonWorker);
+
+impl Write for CordonServing {}
+
+impl Operation for CordonServing {
+    type Output = Drain;
+    rpc!(Write, ownership_service_client::OwnershipServiceClient.cordon(CordonRequest) -> OwnershipResponse);
+
+    fn request(&self, carried: Carried) -> Self::Request {
+        self.0.request(carried)
+    }
+
+    fn read(&self, answer: Self::Answer) -> Result<Drain, ConvertError> {
+        Ok(Drain { moving: answer.changed, without_room: answer.without_room })
+    }
+}
+
+/// Like [`Client::drain_worker`], and also returns how many partitions have no room. It waits for room with coordinators of
+/// 0.6.0 too.
 #[doc(hidden)]
 pub fn drain_serving(client: &Client, name: &Name) -> Call<DrainServing> {
     Call::new(client, DrainServing(name.clone()))
@@ -130,15 +188,15 @@ pub struct DrainServing(Name);
 impl Write for DrainServing {}
 
 impl Operation for DrainServing {
-    type Output = u32;
+    type Output = Drain;
     rpc!(Write, ownership_service_client::OwnershipServiceClient.drain_serving(DrainServingRequest) -> OwnershipResponse);
 
     fn request(&self, carried: Carried) -> Self::Request {
         v1::DrainServingRequest { name: self.0.to_string(), context: carried.context }
     }
 
-    fn read(&self, answer: Self::Answer) -> Result<u32, ConvertError> {
-        Ok(answer.changed)
+    fn read(&self, answer: Self::Answer) -> Result<Drain, ConvertError> {
+        Ok(Drain { moving: answer.changed, without_room: answer.without_room })
     }
 }
 

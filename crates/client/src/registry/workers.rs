@@ -68,15 +68,15 @@ impl Client {
         Call::new(self, ReportThroughput { session: session.into(), seen: seen.into() })
     }
 
-    /// Drains a worker: asks it to release its partitions, and grants it no new ones. Returns the
-    /// number of partitions that it is asked to release.
+    /// Drains a worker: grants it no new partitions, and moves each of its own once another worker
+    /// has room for it. Returns the number of partitions that are to move.
     pub fn drain_worker(&self, name: &Name) -> Call<DrainWorker> {
-        Call::new(self, DrainWorker { name: name.clone(), undrain: false })
+        Call::new(self, DrainWorker { name: name.clone(), undrain: false, force: false })
     }
 
     /// Ends a drain, so that the worker can be granted partitions again.
     pub fn undrain_worker(&self, name: &Name) -> Call<DrainWorker> {
-        Call::new(self, DrainWorker { name: name.clone(), undrain: true })
+        Call::new(self, DrainWorker { name: name.clone(), undrain: true, force: false })
     }
 
     /// Removes a worker. Its partitions become unowned immediately. Without `session`, only a
@@ -91,7 +91,8 @@ impl Client {
     }
 
     /// Atomically asks the owners of `partitions` to release them to `target`, or to any other
-    /// worker if it is `None`. Returns the number of partitions changed.
+    /// worker if it is `None`. Returns the number of partitions changed. Fails with reason
+    /// `PRECONDITION_FAILED` if there is no room for them.
     pub fn move_partitions(
         &self,
         partitions: Vec<PartitionId>,
@@ -231,6 +232,15 @@ impl Operation for ReportThroughput {
 pub struct DrainWorker {
     name: Name,
     undrain: bool,
+    force: bool,
+}
+
+impl Call<DrainWorker> {
+    /// Also releases the partitions that fit on no other worker. They stay without an owner.
+    pub fn force(mut self) -> Self {
+        self.operation.force = true;
+        self
+    }
 }
 
 impl Write for DrainWorker {}
@@ -245,7 +255,7 @@ impl Operation for DrainWorker {
 
     fn request(&self, carried: Carried) -> v1::DrainWorkerRequest {
         let (name, undrain) = (self.name.to_string(), self.undrain);
-        v1::DrainWorkerRequest { name, undrain, context: carried.context }
+        v1::DrainWorkerRequest { name, undrain, force: self.force, context: carried.context }
     }
 
     fn read(&self, answer: v1::DrainWorkerResponse) -> Result<u32, ConvertError> {

@@ -193,7 +193,7 @@ Registers workers, creates networks and waits until every partition has an owner
 workers stop renewing their sessions. Checks at every revision that no worker owns more than its
 capacity, that owners are alive and that epochs grow. Each worker has its own change stream, which
 must deliver its assignments. Exit code 1 on any error. Removes its networks and workers at the end.
-Run it on a cluster without other workers, since they would be granted partitions, too.
+Its workers serve only its own networks, and other workers get none of their partitions.
 
 Examples:
   quorate bench failover

@@ -347,7 +347,8 @@ pub(crate) enum PartitionCommand {
 }
 
 const PIN_EXAMPLES: &str = "\
-A pin ends with `partition unpin`, or with a `partition move` to another worker.
+A pin ends with `partition unpin`, or with a `partition move` to another worker. Rejected if the
+worker has no room for the partitions.
 
 Examples:
   quorate partition pin pipeline/0 --to w1";
@@ -398,7 +399,7 @@ Examples:
 const MOVE_EXAMPLES: &str = "\
 Each owner is asked to release its partition, and the partition is granted to the new worker
 when the owner has released it. The command returns before that: `quorate partition list
---watch` shows the progress.
+--watch` shows the progress. Rejected if the named worker, or every other worker, has no room.
 
 Examples:
   quorate partition move pipeline/0

@@ -19,6 +19,7 @@ pub(crate) enum WorkerCommand {
     #[command(after_help = LIST_EXAMPLES)]
     List(Follow),
     /// Take a worker out of service: its partitions move gracefully to other workers
+    #[command(after_help = DRAIN_EXAMPLES)]
     Drain(WorkerDrain),
     /// Put a drained worker back into service
     #[command(after_help = UNDRAIN_EXAMPLES)]
@@ -29,11 +30,7 @@ pub(crate) enum WorkerCommand {
     },
     /// Drain a worker, and keep it drained through restarts; it may be down
     #[command(after_help = CORDON_EXAMPLES)]
-    Cordon {
-        /// Name of the worker
-        #[arg(value_name = "NAME", value_parser = values::name)]
-        name: Name,
-    },
+    Cordon(WorkerDrain),
     /// Put a cordoned worker back into service
     #[command(after_help = UNCORDON_EXAMPLES)]
     Uncordon {
@@ -72,12 +69,14 @@ pub(crate) enum WorkerCommand {
 
 /// Takes a worker out of service.
 #[derive(Debug, Args)]
-#[command(after_help = DRAIN_EXAMPLES)]
 pub(crate) struct WorkerDrain {
     /// Name of the worker
     #[arg(value_name = "NAME", value_parser = values::name)]
     pub(crate) name: Name,
-    /// Leave each partition with the worker until another worker has room for it
+    /// Also release the partitions that fit on no other worker; they stay unowned
+    #[arg(long, conflicts_with = "keep_serving")]
+    pub(crate) force: bool,
+    /// Exit with 0 although the worker keeps serving partitions that fit on no other worker
     #[arg(long)]
     pub(crate) keep_serving: bool,
     /// Wait until other workers serve all its partitions, for 10 minutes unless --timeout is given
@@ -211,7 +210,8 @@ Examples:
 
 const REGISTER_EXAMPLES: &str = "\
 The worker does not run any processes: it prints the partitions that it is granted, and releases
-a partition as soon as it is asked to. This is useful for trying things out and for testing.
+a partition as soon as it is asked to. This is useful for trying things out and for testing. It gets
+no partition whose components another worker declares.
 
 On Ctrl-C it leaves, and its partitions are granted to others immediately. If it is killed, that
 happens after the TTL. If it loses its session, the command ends with an error. JSON output also
@@ -230,15 +230,16 @@ Examples:
   quorate worker list --watch";
 
 const DRAIN_EXAMPLES: &str = "\
-The command first names the partitions that fit on no other worker. Without --keep-serving, the
-worker releases them too, and they stay unowned until there is room.
+The worker keeps serving each partition until another worker has room for it. If some partitions
+have no room now, the command names them and exits with 1, and the drain continues.
 
 With --wait, exit code 0 means that the worker can be stopped. Exit code 1 means that the time ran
 out, and the drain continues, or that the worker was put back into service.
 
 Examples:
   quorate worker drain w1 --reason 'new disks'
-  quorate worker drain w1 --keep-serving --wait";
+  quorate worker drain w1 --wait
+  quorate worker drain w1 --force";
 
 const UNDRAIN_EXAMPLES: &str = "\
 Examples:
@@ -246,6 +247,7 @@ Examples:
 
 const CORDON_EXAMPLES: &str = "\
 A drain ends with the worker's session. A cordon stays with its name until `worker uncordon`.
+The options and exit codes are those of `worker drain`.
 
 Examples:
   quorate worker cordon w1 --reason 'faulty memory'";

@@ -15,17 +15,6 @@ use crate::{
     },
 };
 
-pub(super) async fn cordon(context: &Context, name: &Name) -> Result<()> {
-    let client = context.client()?;
-    let done = client.cordon_worker(name).await;
-    if done.as_ref().is_ok_and(|done| done.value == 0)
-        && client.list_workers().await.is_ok_and(|all| all.value.iter().all(|it| it.name != *name))
-    {
-        note(&format!("warning: there is no worker {name}; the cordon applies when one registers"));
-    }
-    show(context, done, |moving| format!("worker {name} is cordoned: moving {moving}"))
-}
-
 pub(super) async fn uncordon(context: &Context, name: &Name) -> Result<()> {
     let done = context.client()?.uncordon_worker(name).await;
     show(context, done, |_| format!("worker {name} is no longer cordoned"))

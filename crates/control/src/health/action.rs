@@ -4,10 +4,7 @@ use std::{path::Path, process::Stdio, time::Duration};
 
 use quorate_core::{
     AlertId, Command, ConnectionId, Name, PartitionId, State, Worker,
-    internal::{
-        Eviction,
-        policy::{PolicyCommand, is_cordoned},
-    },
+    internal::{Eviction, policy::is_cordoned, room::safe_cordon},
 };
 use quorate_replica::config::RecoveryAction;
 
@@ -27,7 +24,7 @@ pub(super) fn command_of(
         RecoveryAction::Cordon => {
             let worker = worker_of(id, state)?;
             can_be_spared(&worker, state)?;
-            Ok(Command::Policy(PolicyCommand::Cordon(worker)))
+            safe_cordon(state, &worker).map(Command::Policy).map_err(|refusal| refusal.message)
         }
         _ => {
             let id = ConnectionId::parse(&id.subject).ok_or("its subject is no connection")?;

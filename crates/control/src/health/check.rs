@@ -109,7 +109,7 @@ impl Finding {
 pub enum Recovery {
     /// No action.
     None,
-    /// Drain this worker.
+    /// Drain this worker. It keeps each partition until another worker has room for it.
     DrainWorker(Name),
     /// Call [`HealthCheck::recover`].
     Custom,

@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, panic::AssertUnwindSafe, sync::Arc, time::Durat
 use futures::FutureExt as _;
 use quorate_core::{
     AlertContent, AlertId, Command, Name, Origin, Request, Severity, State, Term,
-    internal::ACTION_PREFIX,
+    internal::{ACTION_PREFIX, policy::PolicyCommand},
 };
 use quorate_platform::{log, task};
 use quorate_replica::{
@@ -303,7 +303,7 @@ impl Monitor {
         match recovery {
             Recovery::None => {}
             Recovery::DrainWorker(name) => {
-                let command = Command::DrainWorker { name: name.clone(), drain: true };
+                let command = Command::Policy(PolicyCommand::DrainServing(name.clone()));
                 let reason = reason(&format!("{id}: {message}"));
                 drop(self.propose_one(command, &reason, Scope::Cluster).await);
             }

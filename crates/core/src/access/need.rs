@@ -221,9 +221,10 @@ impl Holder {
 impl PolicyCommand {
     fn needs(&self) -> Needs {
         match self {
-            Self::Cordon(name) | Self::Uncordon(name) | Self::DrainServing(name) => {
-                (vec![Need::of(Right::Write, Key::worker(name))], vec![])
-            }
+            Self::Cordon(name)
+            | Self::CordonServing(name)
+            | Self::Uncordon(name)
+            | Self::DrainServing(name) => (vec![Need::of(Right::Write, Key::worker(name))], vec![]),
             Self::Pin(ids, _) | Self::Unpin(ids) | Self::Resume(ids) => {
                 (ids.iter().map(|id| Need::of(Right::Admin, Key::partition(id))).collect(), vec![])
             }

@@ -2,14 +2,19 @@
 //! [`COMPONENT_LABEL`].
 //!
 //! A partition is placed only on a worker that has the components of all its processes. A worker
-//! without such labels accepts any partition; this supports programs that decide for themselves
-//! what they run.
+//! without such labels may decide for itself what it runs, or may run nothing. So it gets only
+//! partitions of which no other worker declares a component.
 
 use std::{collections::BTreeMap, ops::Bound};
 
 use crate::{
     access::permission_text,
-    store::record::{NetworkSpec, PlacedProcess},
+    base::name::Name,
+    registry::labels::serves,
+    store::{
+        record::{NetworkSpec, PlacedProcess, Worker},
+        state::State,
+    },
 };
 
 /// The name prefix of labels that declare a component.
@@ -17,6 +22,43 @@ pub const COMPONENT_LABEL: &str = "component:";
 
 /// The value of a label that declares a component.
 pub const COMPONENT_VALUE: &str = "known";
+
+/// The workers that declare each component. One that is down still counts, so that its partitions wait for its restart.
+#[derive(Debug)]
+pub struct Declarers<'a> {
+    state: &'a State,
+    by_component: BTreeMap<&'a str, Vec<&'a Worker>>,
+}
+
+impl<'a> Declarers<'a> {
+    /// Reads all workers.
+    #[must_use]
+    pub fn of(state: &'a State) -> Self {
+        let mut by_component = BTreeMap::<_, Vec<_>>::new();
+        for (_, worker) in state.all::<Worker>() {
+            for label in worker.labels.keys() {
+                if let Some(component) = label.strip_prefix(COMPONENT_LABEL) {
+                    by_component.entry(component).or_default().push(worker);
+                }
+            }
+        }
+        Self { state, by_component }
+    }
+
+    /// Returns whether a worker that may run `network` declares `component`. Workers of other services and teams do not count.
+    #[must_use]
+    pub fn declare(&self, component: &str, network: &Name) -> bool {
+        let mut workers = self.by_component.get(component).into_iter().flatten();
+        workers.any(|worker| {
+            serves(self.state, worker, network) && self.state.may_run(worker, network)
+        })
+    }
+
+    /// Returns all components that they [`declare`](Self::declare) for a network.
+    pub fn components(&self, network: &Name) -> impl Iterator<Item = &'a str> {
+        self.by_component.keys().copied().filter(move |component| self.declare(component, network))
+    }
+}
 
 /// Returns the name of the label that declares `component`.
 #[must_use]

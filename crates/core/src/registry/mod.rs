@@ -18,6 +18,7 @@
 //!   one.
 //! - Each grant of a partition has a higher epoch than that partition's earlier grants. An owned
 //!   partition also gets a new epoch when it gains or loses processes, or is deleted.
+//! - An owner that can stay is asked to release a partition only if another worker has `room` for it, or by force.
 //! - A deleted partition stays as a tombstone until its ownership has ended.
 //! - A worker's name belongs to one session at a time, and a worker without a session is down.
 //! - Each process is in exactly one of its network's partitions, not counting tombstones.
@@ -41,6 +42,7 @@ pub(crate) mod labels;
 pub mod network;
 pub mod plan;
 pub(crate) mod policy;
+pub(crate) mod room;
 pub(crate) mod shard_set;
 pub(crate) mod standbys;
 pub(crate) mod status;

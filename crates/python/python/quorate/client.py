@@ -408,13 +408,16 @@ class Client:
         """
         await self.native.shard_sets().delete(name, force)
 
-    async def cordon(self, worker: str) -> None:
-        """Drains a worker now and whenever it registers. It need not exist."""
-        await self.native.cordon(worker, True)
+    async def cordon(self, worker: str, *, force: bool = False) -> None:
+        """Drains a worker now and whenever it registers. It need not exist.
+
+        The worker keeps serving each partition until another worker has room for it. With `force`, it releases them all.
+        """
+        await self.native.cordon(worker, True, force)
 
     async def uncordon(self, worker: str) -> None:
         """Ends a cordon and its drain."""
-        await self.native.cordon(worker, False)
+        await self.native.cordon(worker, False, False)
 
     async def pin(self, *partitions: str, worker: str | None = None) -> None:
         """Keeps partitions, such as `"carts/7"`, on `worker` or else on their owners. They still fail over."""

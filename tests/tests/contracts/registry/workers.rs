@@ -89,7 +89,8 @@ async fn workers_register_are_listed_drain_and_leave() {
     assert_eq!(worker.session, Some(session.into()));
     assert_eq!(worker.labels["zone"], "a");
 
-    let drain = |undrain| v1::DrainWorkerRequest { name: "w".into(), undrain, context: None };
+    let drain =
+        |undrain| v1::DrainWorkerRequest { name: "w".into(), undrain, ..Default::default() };
     let drained = second.drain(drain(false)).await.unwrap().into_inner();
     assert_eq!(drained.releasing, 2);
     second.drain(drain(true)).await.unwrap();

@@ -5,6 +5,7 @@
 
 use anyhow::Result;
 use quorate_client::WorkerProfile;
+use quorate_core::registry::component::{COMPONENT_VALUE, component_label};
 use quorate_core::{
     ConnectionPolicy, Name, NetworkSpec, PartitionPolicy, Process, ProcessEdge, Resources,
 };
@@ -44,8 +45,10 @@ impl Plan {
         for (name, amount) in needed.iter() {
             capacity.set(name.clone(), (SPARE * amount).div_ceil(u64::from(workers)));
         }
-        let profile =
-            WorkerProfile { address: ADDRESS.into(), capacity, ..WorkerProfile::default() };
+        // The workers run nothing, so they must not get the partitions of real networks.
+        let labels = [(component_label(COMPONENT), COMPONENT_VALUE.to_owned())].into();
+        let profile = WorkerProfile { address: ADDRESS.into(), capacity, labels }
+            .serving(networks.iter().map(|(name, _)| name));
         Ok(Self { run, networks, profile })
     }
 
@@ -54,13 +57,16 @@ impl Plan {
     }
 }
 
+/// No real worker declares it.
+const COMPONENT: &str = "bench";
+
 /// Builds a chain of `size` processes, with one partition per process.
 fn network(size: u32) -> Result<NetworkSpec> {
     let id = |number: u32| Name::new(&format!("p{number:05}"));
     let mut processes = Vec::new();
     let mut connections = Vec::new();
     for number in 0..size {
-        let mut process = Process::new(id(number)?, "bench");
+        let mut process = Process::new(id(number)?, COMPONENT);
         // Pseudo-random sizes from 100 to 300.
         let size = 100 + u64::from(number.wrapping_mul(0x9e37_79b9) >> 24) * 200 / 255;
         process.needs.set(Name::new(Resources::CPU_MILLIS)?, size);

@@ -1,15 +1,16 @@
-//! `worker drain` and `worker undrain`: take a worker out of service, and put it back.
+//! `worker drain`, `worker cordon` and `worker undrain`: take a worker out of service, and put it back.
 
 use std::{collections::BTreeSet, time::Duration};
 
 use anyhow::Result;
 use quorate_client::{
     Client, Error, ErrorKind,
-    internal::{drain_serving, preview_loss},
+    internal::{Drain, cordon_serving, cordons_wait_for_room, drain_serving, preview_loss},
     streams::views::RouteState,
 };
 use quorate_core::{Name, PartitionId, WorkerState, registry::plan::RejectedPartition};
 use serde::Serialize;
+use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use crate::{
@@ -34,6 +35,14 @@ struct DrainRow<'a> {
     without_room: Vec<PartitionId>,
 }
 
+/// What a worker has before its drain. Empty if the account may not read that.
+#[derive(Default)]
+struct Preview {
+    owned: BTreeSet<PartitionId>,
+    /// Those that fit on no other worker.
+    without_room: Vec<RejectedPartition>,
+}
+
 pub(super) async fn undrain(context: &Context, name: &Name) -> Result<()> {
     let done =
         context.client()?.undrain_worker(name).await.map_err(|error| context.explain(&error))?;
@@ -46,67 +55,128 @@ pub(super) async fn undrain(context: &Context, name: &Name) -> Result<()> {
 pub(super) async fn drain(context: &Context, args: &WorkerDrain) -> Result<()> {
     let client = context.client()?;
     let name = &args.name;
-    let mut owned = BTreeSet::new();
-    let mut without_room = Vec::new();
-    match preview(&client, name).await {
-        Ok(found) => (owned, without_room) = found,
-        Err(error) if args.wait => return Err(context.explain(&error)),
-        // An account may be allowed to drain, and not to read plans. Any other cause also fails the drain.
-        Err(error) if error.kind() != ErrorKind::NotFound => {
-            note(&format!("warning: cannot tell whether the other workers have room: {error}"));
-        }
-        Err(_) => {}
-    }
-    warn(args, &without_room);
+    let preview = preview(context, &client, args).await?;
 
-    let done = if args.keep_serving {
-        let done = drain_serving(&client, name).await;
-        done.map_err(|error| context.explain(&error))?
+    let (drain, revision) = if args.force {
+        let done = client.drain_worker(name).force().await;
+        let done = done.map_err(|error| context.explain(&error))?;
+        (Drain { moving: done.value, without_room: None }, done.revision().get())
     } else {
-        client.drain_worker(name).await.map_err(|error| context.explain(&error))?
+        let done = drain_serving(&client, name).await.map_err(|error| context.explain(&error))?;
+        (done.value, done.revision().get())
     };
-    let revision = done.revision().get();
-    let moving = count(done.value.into(), "partition");
-    let without_room = without_room.into_iter().map(|rejected| rejected.partition).collect();
-    let row = DrainRow { name: name.as_str(), releasing: done.value, revision, without_room };
+
+    let moving = count(drain.moving.into(), "partition");
+    let without_room =
+        preview.without_room.iter().map(|rejected| rejected.partition.clone()).collect();
+    let row = DrainRow { name: name.as_str(), releasing: drain.moving, revision, without_room };
     let line = format!("draining worker {name}: moving {moving}, started at revision {revision}");
     context.output.one(&line, &row)?;
+    finish(context, &client, args, drain, &preview).await
+}
+
+pub(super) async fn cordon(context: &Context, args: &WorkerDrain) -> Result<()> {
+    let client = context.client()?;
+    let name = &args.name;
+    let preview = preview(context, &client, args).await?;
+
+    let (drain, revision) = if args.force {
+        let done = client.cordon_worker(name).force().await;
+        let done = done.map_err(|error| context.explain(&error))?;
+        (Drain { moving: done.value, without_room: None }, done.revision().get())
+    } else {
+        if let Some(shortage) = shortage(None, &preview)
+            && !cordons_wait_for_room(&client).await.map_err(|error| context.explain(&error))?
+        {
+            let hint = "until its upgrade is complete, the cluster cannot keep them served: add a \
+                        worker, use `quorate worker drain`, or release them with --force";
+            return Err(Failure::rejected(shortage).hint(hint).into());
+        }
+        let done = cordon_serving(&client, name).await.map_err(|error| context.explain(&error))?;
+        (done.value, done.revision().get())
+    };
+
+    if drain.moving == 0
+        && let Ok(workers) = client.list_workers().await
+        && workers.value.iter().all(|worker| worker.name != *name)
+    {
+        note(&format!("warning: there is no worker {name}; the cordon applies when one registers"));
+    }
+    let moving = count(drain.moving.into(), "partition");
+    let row = json!({ "changed": drain.moving, "revision": revision });
+    context.output.one(&format!("worker {name} is cordoned: moving {moving}"), &row)?;
+    finish(context, &client, args, drain, &preview).await
+}
+
+async fn preview(context: &Context, client: &Client, args: &WorkerDrain) -> Result<Preview> {
+    match read_preview(client, &args.name).await {
+        Ok(preview) => Ok(preview),
+        // A name may be cordoned before its worker exists.
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(Preview::default()),
+        Err(error) if args.wait => Err(context.explain(&error)),
+        // An account may be allowed to drain, and not to read plans. Any other cause also fails the drain.
+        Err(error) => {
+            note(&format!("warning: cannot tell which partitions lack room: {error}"));
+            Ok(Preview::default())
+        }
+    }
+}
+
+async fn read_preview(client: &Client, name: &Name) -> Result<Preview, Error> {
+    let routes = client.list_routes(None).of_worker(name).await?.value;
+    let owned: BTreeSet<PartitionId> = routes.into_iter().map(|route| route.served_by).collect();
+    if owned.is_empty() {
+        return Ok(Preview::default());
+    }
+
+    let (mut plan, _) = preview_loss(client, vec![name.clone()]).await?;
+    plan.rejected.retain(|rejected| owned.contains(&rejected.partition));
+    Ok(Preview { owned, without_room: plan.rejected })
+}
+
+/// Reports the partitions without room, and waits if the user has asked for that.
+async fn finish(
+    context: &Context,
+    client: &Client,
+    args: &WorkerDrain,
+    drain: Drain,
+    preview: &Preview,
+) -> Result<()> {
+    let name = &args.name;
+    if let Some(shortage) = shortage(drain.without_room, preview) {
+        let stays = format!("worker {name} keeps serving them until you add a worker or capacity");
+        if args.force {
+            note(&format!("warning: {shortage}"));
+            note("they will be unowned until you add a worker or capacity");
+        } else if args.keep_serving || args.wait {
+            note(&format!("warning: {shortage}"));
+            note(&stays);
+        } else {
+            let ways_out = format!(
+                "--wait waits for that, --force releases them anyway, and `quorate worker undrain {name}` ends the drain"
+            );
+            return Err(Failure::rejected(shortage).hint(stays).hint(ways_out).into());
+        }
+    }
 
     if args.wait {
-        wait(context, &client, name, &owned).await?;
+        wait(context, client, name, &preview.owned).await?;
     }
     Ok(())
 }
 
-/// Returns a worker's partitions, and those of them that fit nowhere else.
-async fn preview(
-    client: &Client,
-    name: &Name,
-) -> Result<(BTreeSet<PartitionId>, Vec<RejectedPartition>), Error> {
-    let routes = client.list_routes(None).of_worker(name).await?.value;
-    let owned: BTreeSet<PartitionId> = routes.into_iter().map(|route| route.served_by).collect();
-    let (mut plan, _) = preview_loss(client, vec![name.clone()]).await?;
-    plan.rejected.retain(|rejected| owned.contains(&rejected.partition));
-    Ok((owned, plan.rejected))
-}
+/// Describes the partitions without room, if there are any. The coordinator's count decides, and the preview gives examples.
+fn shortage(counted: Option<u32>, preview: &Preview) -> Option<String> {
+    let examples = &preview.without_room;
+    let number = counted.map_or(examples.len() as u64, u64::from);
+    if number == 0 {
+        return None;
+    }
 
-fn warn(args: &WorkerDrain, without_room: &[RejectedPartition]) {
-    let Some(first) = without_room.first() else { return };
-    let name = &args.name;
-    note(&format!(
-        "warning: no other worker has room for {}: {} ({})",
-        count(without_room.len() as u64, "partition"),
-        list(without_room.iter().map(|rejected| &rejected.partition)),
-        first.blocked
-    ));
-    note(&if args.keep_serving {
-        format!("worker {name} keeps serving them until you add a worker or capacity")
-    } else {
-        format!(
-            "they will be unowned until you add a worker or capacity. `quorate worker undrain {name}` ends the \
-             drain, and `quorate worker drain {name} --keep-serving` leaves them with the worker"
-        )
-    });
+    let line = format!("no other worker has room for {}", count(number, "partition"));
+    let Some(first) = examples.first() else { return Some(line) };
+    let named = list(examples.iter().map(|rejected| &rejected.partition));
+    Some(format!("{line}: {named} ({})", first.blocked))
 }
 
 /// Waits until the worker owns nothing, and other workers serve what it had.

@@ -26,7 +26,7 @@ pub(super) async fn run(context: &Context, command: WorkerCommand) -> Result<()>
         WorkerCommand::List(_) => list(context).await,
         WorkerCommand::Drain(args) => drain::drain(context, &args).await,
         WorkerCommand::Undrain { name } => drain::undrain(context, &name).await,
-        WorkerCommand::Cordon { name } => policies::cordon(context, &name).await,
+        WorkerCommand::Cordon(args) => drain::cordon(context, &args).await,
         WorkerCommand::Uncordon { name } => policies::uncordon(context, &name).await,
         WorkerCommand::Cordons => policies::cordons(context).await,
         WorkerCommand::Evict { name } => {

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_core::{
     Grant, Key, KeyRange, Kind, Name, Owner, Partition, PartitionId, PartitionState, Record,
     Revision, SessionId, State, Worker, WorkerState,
-    internal::{policy, replicas::last_copy},
+    internal::{policy, replicas::last_copy, room::Room},
 };
 use quorate_plan::{
     cluster::{Candidate, ClusterView, Wish},
@@ -33,6 +33,8 @@ pub(super) struct Ledger {
     /// Their sessions whose keep-alives are overdue. These get nothing: their workers are probably dead or cut off, and a grant
     /// would cost the state that the last owner may still have.
     overdue: BTreeSet<SessionId>,
+    /// The drained workers. One may take back what it has just released.
+    drained: BTreeSet<Name>,
     /// Number of partitions that each worker owns, including those being released.
     owned: BTreeMap<Name, u64>,
     /// Cached input for placement.
@@ -63,6 +65,7 @@ impl Ledger {
             waiting: BTreeMap::new(),
             active: BTreeMap::new(),
             overdue: BTreeSet::new(),
+            drained: BTreeSet::new(),
             owned: BTreeMap::new(),
             view: Followed::default(),
             tried: None,
@@ -89,9 +92,10 @@ impl Ledger {
         self.seen = state.revision();
     }
 
-    /// Returns whether a partition is unassigned and a worker accepts partitions.
+    /// Returns whether a partition is unassigned and a worker may accept it.
     pub(super) fn has_work(&self) -> bool {
-        !self.waiting.is_empty() && !self.active.is_empty()
+        let has_workers = !self.active.is_empty() || !self.drained.is_empty();
+        !self.waiting.is_empty() && has_workers
     }
 
     /// Finds out which of the workers that accept partitions are overdue, if any partition waits.
@@ -135,6 +139,7 @@ impl Ledger {
             });
         let grants: Vec<_> = rescued
             .chain(grant_within(view, state, (&self.waiting, &candidates), &holds))
+            .chain(returns(state, self.waiting.keys()))
             .collect();
         self.tried = None;
         if grants.is_empty() {
@@ -200,6 +205,12 @@ impl Ledger {
 
     fn worker(&mut self, key: &Key, after: Option<&Record>) {
         let Some(name) = key.id::<Worker>() else { return };
+        if matches!(after, Some(Record::Worker(worker)) if worker.state == WorkerState::Draining) {
+            self.drained.insert(name.clone());
+        } else {
+            self.drained.remove(&name);
+        }
+
         match after {
             Some(Record::Worker(worker)) if worker.state == WorkerState::Active => {
                 match worker.session {
@@ -248,6 +259,20 @@ impl PartialEq for Ledger {
         let parts = |it: &Self| (it.seen, it.waiting.clone(), it.active.clone(), it.owned.clone());
         parts(self) == parts(other)
     }
+}
+
+/// Grants partitions back to the drained workers that have released them, if no other worker has room any more.
+fn returns<'a>(state: &State, waiting: impl Iterator<Item = &'a PartitionId>) -> Vec<Grant> {
+    let mut room = None;
+    let mut grants = Vec::new();
+    for id in waiting {
+        if policy::of_partition(state, id).is_some_and(|facts| facts.fallback.is_some())
+            && let Some(owner) = room.get_or_insert_with(|| Room::of(state)).fallback(id)
+        {
+            grants.push(Grant { partition: id.clone(), owner });
+        }
+    }
+    grants
 }
 
 /// Caps each candidate's remaining bytes at `bytes`.

@@ -18,6 +18,8 @@
 //! keeps its place. If nothing loads, the first few are all that is lost. A failover, a worker's stop and an operator's move
 //! do not wait.
 //!
+//! **One check finds room** (`core::registry::room`). A drain waits for it, and any other move without it is cancelled.
+//!
 //! **One ranking chooses workers** (`plan::cluster::rank`), for owners, standbys and detours.
 //!
 //! **Every wait ends** at a deadline or in an alert. The durations are in `core::policy::timing`.
@@ -241,7 +243,7 @@ fn moves(
     let admitted = successors(view, state, at(Step::Release), now.unix_ms);
     let mut acts = batches(PolicyCommand::Admit, &admitted, size, reason);
 
-    let reason = "a move is cancelled, since earlier ones have failed";
+    let reason = "a move is cancelled, since earlier ones have failed or its target has no room";
     acts.extend(batches(PolicyCommand::Cancel, &at(Step::Cancel), size, reason));
     acts
 }

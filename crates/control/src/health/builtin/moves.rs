@@ -75,6 +75,14 @@ fn overdue(state: &State, operation: Operation, now_ms: u64) -> Option<(Partitio
             );
             Some((id, message))
         }
+        Step::Room if is_old(operation.since_ms) => {
+            let worker = &state.partition(&id)?.owner.as_ref()?.worker;
+            let message = format!(
+                "the drained worker {worker} still serves {id} after five minutes, because no other worker has room; add a \
+                 worker, or end the drain with `quorate worker undrain {worker}`"
+            );
+            Some((id, message))
+        }
         Step::Prepare
             if is_old(operation.since_ms) && ownership_options(state, &id.network).standbys > 0 =>
         {

@@ -11,7 +11,7 @@ use quorate_core::{
         shard_set::ShardSet,
         unsettled,
     },
-    registry::component::lacked_component,
+    registry::component::{Declarers, components, lacked_component, names_components},
 };
 use quorate_plan::internal::Holds;
 
@@ -23,6 +23,7 @@ pub(super) fn unowned(context: &HealthContext, ages: &mut Ages) -> Findings {
     let state = context.state();
     let max = state.settings().health_unowned_ms_max;
     let (mut findings, holds) = (Findings::new(), Holds::of(state, context.now_ms()));
+    let mut declarers = None;
     for (key, record, partition) in unsettled::<Partition>(state) {
         // The keys of a new shard are served by its parent, until that has split.
         let parent = || replicas::of_partition(state, &key.as_partition()?)?.parent;
@@ -33,7 +34,8 @@ pub(super) fn unowned(context: &HealthContext, ages: &mut Ages) -> Findings {
         let held = key.as_partition().and_then(|id| holds.held.get(&id));
         // The other holds have alerts of their own, and a restart grace is intended.
         if age_ms > max && held.is_none() {
-            let message = format!("it has no owner: {}", why(state, key, partition));
+            let declarers = declarers.get_or_insert_with(|| Declarers::of(state));
+            let message = format!("it has no owner: {}", why(state, declarers, key, partition));
             let finding = Finding { value: age_ms, ..Finding::new(Severity::Critical, message) };
             findings.insert(key.text().into_owned(), finding);
         }
@@ -42,7 +44,12 @@ pub(super) fn unowned(context: &HealthContext, ages: &mut Ages) -> Findings {
 }
 
 /// Explains why no worker can take the partition.
-fn why(state: &State, key: &Key, partition: &Partition) -> Cow<'static, str> {
+fn why(
+    state: &State,
+    declarers: &Declarers<'_>,
+    key: &Key,
+    partition: &Partition,
+) -> Cow<'static, str> {
     let network = key.as_partition().and_then(|id| state.get(&Key::network(&id.network)));
     let mut active = state.records_of(Kind::Worker).filter_map(|(_, record)| match &record.value {
         Record::Worker(worker) if worker.state == WorkerState::Active => Some(worker),
@@ -68,7 +75,12 @@ fn why(state: &State, key: &Key, partition: &Partition) -> Cow<'static, str> {
     }
     if let Some(Record::Network(network)) = network.map(|record| &record.value) {
         let lacks = |worker: &&Worker| {
-            lacked_component(&worker.labels, &network.spec, &partition.processes)
+            if names_components(&worker.labels) {
+                return lacked_component(&worker.labels, &network.spec, &partition.processes);
+            }
+            let name = name.as_ref()?;
+            components(&network.spec, &partition.processes)
+                .find(|component| declarers.declare(component, name))
         };
         let lacked: Option<Vec<&str>> = active.iter().map(lacks).collect();
         if let Some(component) = lacked.and_then(|lacked| lacked.first().copied()) {

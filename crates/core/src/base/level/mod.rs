@@ -230,6 +230,8 @@ pub(crate) const WITH_SPARED_KEYS: Level = Level(13);
 pub(crate) const WITH_KEPT_DEADLINES: Level = Level(13);
 /// From this level, creating a pool never changes an existing one.
 pub(crate) const WITH_UNIQUE_POOLS: Level = Level(13);
+/// From this level, a partition leaves an owner that can stay only for a worker that has room, and a cordon can wait for that.
+pub const WITH_ROOM: Level = Level(13);
 
 impl Level {
     /// The level at which every log begins. Assumed for a member or client that does not report its

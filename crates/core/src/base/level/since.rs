@@ -152,6 +152,7 @@ impl PolicyCommand {
             Self::Configure(..) => WITH_HEARTBEATS,
             Self::Settle(_) => WITH_BREAKERS,
             Self::DrainServing(_) => super::WITH_SERVING_DRAINS,
+            Self::CordonServing(_) => super::WITH_ROOM,
         }
     }
 }

@@ -117,7 +117,9 @@ fn pool_event(state: &State, pool: &Name) -> NoticeKind {
 fn of_policy(command: &PolicyCommand) -> Option<(NoticeKind, Action)> {
     let on_worker = |name: &Name| Action::on([name]).with_worker(Some(name));
     Some(match command {
-        PolicyCommand::Cordon(name) => (NoticeKind::WorkerCordoned, on_worker(name)),
+        PolicyCommand::Cordon(name) | PolicyCommand::CordonServing(name) => {
+            (NoticeKind::WorkerCordoned, on_worker(name))
+        }
         PolicyCommand::Uncordon(name) => (NoticeKind::WorkerUncordoned, on_worker(name)),
         PolicyCommand::Pin(ids, worker) => {
             (NoticeKind::PartitionPinned, Action::on(ids).with_worker(worker.as_ref()))

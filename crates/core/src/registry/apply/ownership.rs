@@ -11,7 +11,7 @@
 //!
 //! While a move waits for a warm-up or the gate, its partition stays assigned and already has its target.
 //!
-//! Invariants: only an unowned partition is granted, and only to a worker that is active or has its last ready copy, has the
+//! Invariants: only an unowned partition is granted, and only to a worker that is active, has its last ready copy or takes it back, has the
 //! required labels, owns no other partition of the same anti-affinity groups, has capacity for all
 //! its partitions, and holds the named session. Each grant has a new epoch, the revision of the
 //! grant (changing an owned partition's processes also starts one: see `network`). No worker is
@@ -36,7 +36,7 @@ use crate::{
     base::{
         id::{Epoch, SessionId},
         key::{Key, KeyRange, LoadId, PartitionId},
-        level::{WITH_BREAKERS, WITH_COMPONENTS, WITH_ISOLATION},
+        level::{WITH_BREAKERS, WITH_COMPONENTS, WITH_ISOLATION, WITH_ROOM},
         name::Name,
     },
     dataflow::definition::Spread,
@@ -45,9 +45,10 @@ use crate::{
         labels::serves,
         plan::{Basis, counts_on},
         policy::{
-            PROBATION_CRASHES, has_announced_stop, has_gate, is_served, needs_gate,
+            PROBATION_CRASHES, has_announced_stop, has_gate, is_served, needs_gate, needs_room,
             of_partition as policy_of,
         },
+        room::{Room, is_protected},
         shard_set::shard_set_label,
         standbys::{of_partition as replicas_of, promotable, standbys_of},
         unsettled::{owned_by, unsettled},
@@ -79,7 +80,8 @@ pub(crate) fn assign(draft: &mut Draft<'_>, grants: &[Grant]) -> Result<Reply, R
         let Some(partition) = partition(draft, &key) else { continue };
         let Some(worker) = worker(draft, &owner.worker) else { continue };
 
-        let is_eligible = may_own(draft, id, &partition, owner, &worker)
+        let is_eligible = accepts(draft, id, owner, &worker)
+            && may_own(draft, id, &partition, owner, &worker)
             && has_capacity(draft, &mut needed, &owner.worker, &worker, &partition);
         if !is_eligible || partition.state != PartitionState::Unassigned {
             continue;
@@ -138,6 +140,13 @@ pub(crate) fn assign(draft: &mut Draft<'_>, grants: &[Grant]) -> Result<Reply, R
     Ok(Reply::Changed { changed })
 }
 
+/// Returns whether a worker is active, or must take an unowned partition although it is drained.
+fn accepts(draft: &mut Draft<'_>, id: &PartitionId, owner: &Owner, worker: &Worker) -> bool {
+    worker.state == WorkerState::Active
+        || last_copy(draft.state(), id).as_ref() == Some(owner)
+        || draft.room().fallback(id).as_ref() == Some(owner)
+}
+
 /// Returns whether `worker`, whom the grant names as `owner`, is able and allowed to run a
 /// partition. Does not check its capacity or the anti-affinity groups.
 fn may_own(
@@ -147,13 +156,10 @@ fn may_own(
     owner: &Owner,
     worker: &Worker,
 ) -> bool {
-    let accepts_partition =
-        worker.state == WorkerState::Active || last_copy(draft.state(), id).as_ref() == Some(owner);
     // The worker may have registered again, with another session, since the grant was planned.
     let holds_session = worker.session == Some(owner.session);
 
-    accepts_partition
-        && holds_session
+    holds_session
         && lacks(worker, partition).is_none()
         && serves(draft.state(), worker, &id.network)
         && lacked_component(draft, id, worker, partition).is_none()
@@ -274,6 +280,7 @@ pub(crate) fn move_partitions(
     let is_planned = *basis != Basis::default();
     let mut changed = 0;
     let mut targets = BTreeSet::new();
+    let mut departures = Vec::new();
     // A partition that is being moved counts against its target.
     let mut groups = GroupMembers::new(counts_on);
 
@@ -299,6 +306,9 @@ pub(crate) fn move_partitions(
 
         let owner = partition.owner.as_ref().map(|owner| &owner.worker);
         let stays = owner.is_some() && target.as_ref() == owner;
+        if !is_planned && !stays && (owner.is_some() || target.is_some()) {
+            departures.push((id, target.clone()));
+        }
         let has_changed = match owner {
             Some(_) if stays => cancel_move(draft, &key, &partition),
             Some(from) => {
@@ -330,7 +340,40 @@ pub(crate) fn move_partitions(
 
     // Check the limits last, since several moves may share a target.
     fit(draft, &targets)?;
+    if draft.state().level() >= WITH_ROOM && !departures.is_empty() {
+        require_room(draft.state(), &departures)?;
+    }
     Ok(Reply::Changed { changed })
+}
+
+/// Checks that an operator's moves have room together: each on its target, or else on any worker but its owner.
+fn require_room(state: &State, moves: &[(&PartitionId, Option<Name>)]) -> Result<(), Rejection> {
+    let refuse = |message: String| {
+        let rejection = Rejection::new(Reason::PreconditionFailed, message);
+        Err(Rejection { field: "target".into(), ..rejection })
+    };
+
+    let mut room = Room::of(state).with_queued();
+    for (id, target) in moves {
+        let Some(target) = target else { continue };
+        if let Some(lack) = room.lack(id, target) {
+            return refuse(format!("worker {target} has no room for {id}: it {lack}"));
+        }
+        room.reserve(id, target);
+    }
+
+    let mut untargeted = moves.iter().filter(|(_, target)| target.is_none()).peekable();
+    if untargeted.peek().is_some() {
+        room = room.with_untargeted();
+    }
+    for (id, _) in untargeted {
+        if !room.reserve_anywhere(id) {
+            return refuse(format!(
+                "no other worker has room for {id}; `quorate partition explain {id}` shows why"
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// The move of an owned partition away from its owner.
@@ -352,14 +395,30 @@ fn begin_move(draft: &mut Draft<'_>, request: Move<'_>) -> bool {
 
     let is_gated = is_planned && is_gated(draft, id, to);
     let waits_for_gate = is_gated && is_served(draft.state(), id);
-    if waits_for_gate || to.is_some_and(|to| policy::needs_warm_up(draft, id, partition, to)) {
+    let is_first_request = is_planned && partition.state == PartitionState::Assigned;
+    let is_protected = is_first_request && is_protected(draft.state(), partition);
+    // The scheduler releases the partitions of a drain, since it may have to choose another target.
+    let waits_for_room = is_protected && needs_room(draft.state(), id, partition);
+    if waits_for_gate
+        || waits_for_room
+        || to.is_some_and(|to| policy::needs_warm_up(draft, id, partition, to))
+    {
         draft.remember(id, |facts| facts.is_gated = is_gated);
         return policy::begin_warm_up(draft, id, partition, to);
+    }
+
+    // A plan may count on room that an earlier move has yet to free.
+    let successor = to.filter(|_| is_protected);
+    if successor.is_some_and(|to| !draft.room().fits(id, to)) {
+        return false;
     }
 
     // Planned moves take turns within an anti-affinity group. An operator's move does not wait.
     if is_planned && !policy::admit(draft, id, partition) {
         return false;
+    }
+    if let Some(to) = successor {
+        draft.room().reserve(id, to);
     }
     request_release(draft, key, from, to)
 }

@@ -23,9 +23,10 @@ use crate::{
         plan::{Basis, counts_on},
         policy::{
             Cordon, Motion, PolicyCommand, PolicyStep, Purpose, StateLoss, cordons, due,
-            is_cordoned, is_served, is_stopping, is_warming_up, needs_gate, needs_room,
-            of_partition, of_partitions, warms_up,
+            is_cordoned, is_served, is_stopping, is_warming_up, keeps_serving, needs_gate,
+            needs_room, of_partition, of_partitions, warms_up,
         },
+        room::is_protected,
         standbys::{of_partition as replicas_of, promotable, successor},
         status::{self as reported, OwnerState},
     },
@@ -61,7 +62,10 @@ impl Ending {
 
 pub(crate) fn run(draft: &mut Draft<'_>, command: &PolicyCommand) -> Result<Reply, Rejection> {
     match command {
-        PolicyCommand::Cordon(name) => cordon(draft, name),
+        PolicyCommand::Cordon(name) => {
+            cordon(draft, name, |draft, name| worker::drain(draft, name, true))
+        }
+        PolicyCommand::CordonServing(name) => cordon(draft, name, worker::drain_serving),
         PolicyCommand::Uncordon(name) => uncordon(draft, name),
         PolicyCommand::DrainServing(name) => super::worker::drain_serving(draft, name),
         PolicyCommand::Pin(ids, target) => pin(draft, ids, target.as_ref()),
@@ -168,7 +172,11 @@ fn require_partition(draft: &Draft<'_>, id: &PartitionId) -> Result<Arc<Partitio
     }
 }
 
-fn cordon(draft: &mut Draft<'_>, name: &Name) -> Result<Reply, Rejection> {
+fn cordon(
+    draft: &mut Draft<'_>,
+    name: &Name,
+    drain: fn(&mut Draft<'_>, &Name) -> Result<Reply, Rejection>,
+) -> Result<Reply, Rejection> {
     let is_new = draft.remember(&Cordon(name), |is_cordoned| *is_cordoned = true);
     if is_new {
         let count = cordons(draft.state()).count() as u64 + 1;
@@ -183,7 +191,7 @@ fn cordon(draft: &mut Draft<'_>, name: &Name) -> Result<Reply, Rejection> {
     if !is_alive {
         return Ok(Reply::Changed { changed: 0 });
     }
-    worker::drain(draft, name, true)
+    drain(draft, name)
 }
 
 fn uncordon(draft: &mut Draft<'_>, name: &Name) -> Result<Reply, Rejection> {
@@ -330,8 +338,13 @@ pub(crate) fn ownership_ended(
     let had_state = state.policy(&owner.session).is_some_and(|session| session.keeps_state);
     let is_unsplit = replicas_of(state, &id).is_some_and(|it| it.splits_into.is_some());
 
+    let may_return = ending == Ending::Released
+        && is_protected(state, partition)
+        && worker.is_some_and(|worker| keeps_serving(state, worker));
+
     draft.remember(&id, |record| {
         record.previous_epoch = None;
+        record.fallback = may_return.then(|| owner.worker.clone());
         if had_state && is_abrupt {
             let is_final = record.state_loss.as_ref().is_some_and(|earlier| !earlier.was_loading);
             record.state_loss = Some(StateLoss {
@@ -437,7 +450,7 @@ fn end_warm_up(draft: &mut Draft<'_>, id: &PartitionId, partition: &Partition) -
     release_to(draft, id, partition, successor(draft.state(), id, partition))
 }
 
-/// Like [`end_warm_up`], with the standby that takes over instead of the target.
+/// Like [`end_warm_up`], with the worker that takes over instead of the target. Does nothing if that has no room.
 fn release_to(
     draft: &mut Draft<'_>,
     id: &PartitionId,
@@ -449,8 +462,16 @@ fn release_to(
         return false;
     }
 
-    let target = standby.or(partition.target.as_ref());
-    request_release(draft, &Key::partition(id), &owner.worker, target)
+    let mut target = standby.or(partition.target.as_ref()).cloned();
+    if is_protected(draft.state(), partition) {
+        // Only an operator's `resume` ends the wait of a drain without naming a worker.
+        target = target.or_else(|| draft.room().first_fit(id));
+        let Some(next) = target.as_ref().filter(|next| draft.room().fits(id, next)) else {
+            return false;
+        };
+        draft.room().reserve(id, next);
+    }
+    request_release(draft, &Key::partition(id), &owner.worker, target.as_ref())
 }
 
 /// Ends the wait for a target. The release may still wait for a standby, the partition's group or the gate.
@@ -518,7 +539,8 @@ fn pass_gate(draft: &mut Draft<'_>, id: &PartitionId, standby: Option<&Name>) ->
 fn cancel(draft: &mut Draft<'_>, id: &PartitionId) -> bool {
     let Some(partition) = draft.state().partition(id) else { return false };
     let waits_for_gate = partition.state == PartitionState::Assigned && draft.policy(id).is_gated;
-    if !waits_for_gate || is_drained(draft, partition) {
+    let may_cancel = waits_for_gate || draft.room().blocks_move(id);
+    if !may_cancel || is_drained(draft, partition) {
         return false;
     }
     cancel_move(draft, &Key::partition(id), partition)
@@ -535,8 +557,10 @@ fn advance(draft: &mut Draft<'_>, id: &PartitionId) -> bool {
     match step(draft, id) {
         Some(PolicyStep::CancelMove) => cancel_move(draft, &Key::partition(id), partition),
         Some(PolicyStep::Release) => {
-            // A gated move is released by `pass_gate`.
-            if draft.policy(id).is_gated || !admit(draft, id, partition) {
+            // A gated move, and a drain that needs room, are released by `pass_gate`.
+            let is_scheduled = draft.policy(id).is_gated
+                || (is_protected(state, partition) && needs_room(state, id, partition));
+            if is_scheduled || !admit(draft, id, partition) {
                 return false;
             }
             end_warm_up(draft, id, partition)

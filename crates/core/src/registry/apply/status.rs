@@ -261,6 +261,7 @@ fn failed(draft: &mut Draft<'_>, id: &PartitionId, owner: &Owner, error: &str) -
     let failures = draft.policy(id).failures.count;
 
     ownership::relinquish(draft, &key, Ending::Released);
+    draft.remember(id, |facts| facts.fallback = None);
     handoff::fail(draft, id);
     let state = OwnerState::Failed;
     let worker = Some(owner.worker.clone());

@@ -8,22 +8,23 @@ use std::sync::Arc;
 use super::{
     blame, ownership,
     policy::{self, Ending, Patience, Successors, begin_warm_up},
+    standbys::waits_for_standby,
 };
 use crate::{
     base::{
         id::{Revision, SessionId},
         key::{Key, LoadId, PartitionId},
         label,
-        level::{Level, WITH_COMPONENTS, WITH_HEARTBEATS, WITH_REPORTS},
+        level::{Level, WITH_COMPONENTS, WITH_HEARTBEATS, WITH_REPORTS, WITH_ROOM},
         name::Name,
     },
     dataflow::throughput::Throughput,
     keys::apply::validate::ADDRESS_BYTES_MAX,
     registry::{
-        policy::{Cordon, WorkerName, has_announced_stop, is_cordoned},
+        policy::{Cordon, WorkerName, has_announced_stop, is_cordoned, is_served, needs_gate},
         unsettled::owned_by,
     },
-    sessions::apply::{exactly_once::expired, session},
+    sessions::apply::{eviction::is_evicted, exactly_once::expired, session},
     store::{
         apply::draft::Draft,
         command::RegisterWorker,
@@ -92,10 +93,15 @@ fn validate(command: &RegisterWorker, level: Level) -> Result<(), Rejection> {
     label::validate_worker(labels)
 }
 
-/// Asks a worker to release its partitions, or lets it accept partitions again. The latter also ends a cordon.
+/// Asks a worker to release its partitions even if no other has room, or lets it accept partitions again. The latter also ends a cordon.
 pub(crate) fn drain(draft: &mut Draft<'_>, name: &Name, drain: bool) -> Result<Reply, Rejection> {
     let session = live_session(draft, name)?;
-    draft.remember(&session, |record| record.serves_while_drained = false);
+    let was_waiting = draft.remember(&session, |record| record.serves_while_drained = false);
+    if drain && was_waiting && draft.state().level() >= WITH_ROOM {
+        // Its partitions are queued already, and no longer wait for room.
+        let queued = owned_by(draft.state(), name).count();
+        return Ok(Reply::Changed { changed: u32::try_from(queued).unwrap_or(u32::MAX) });
+    }
     if drain {
         return Ok(Reply::Changed { changed: begin_drain(draft, name, Patience::Gate) });
     }
@@ -117,6 +123,14 @@ pub(crate) fn drain_serving(draft: &mut Draft<'_>, name: &Name) -> Result<Reply,
         return Ok(Reply::Changed { changed: 0 });
     }
 
+    let checks_room = state.level() >= WITH_ROOM;
+    // A worker that a forced drain has emptied must not take its partitions back.
+    let is_emptied = state.worker(name).is_some_and(|worker| worker.state != WorkerState::Active)
+        && owned_by(state, name).next().is_none();
+    if checks_room && (is_emptied || is_evicted(state, session)) {
+        return Ok(Reply::Changed { changed: 0 });
+    }
+
     draft.remember(&session, |record| record.serves_while_drained = true);
     set_state(draft, name, WorkerState::Draining);
     let mut changed = 0;
@@ -124,8 +138,10 @@ pub(crate) fn drain_serving(draft: &mut Draft<'_>, name: &Name) -> Result<Reply,
         if let Some(id) = key.as_partition()
             && partition.state == PartitionState::Assigned
         {
-            // Only the leader releases a partition at the gate.
-            draft.remember(&id, |facts| facts.is_gated = true);
+            let is_paced = needs_gate(state, &id, None)
+                && (is_served(state, &id) || waits_for_standby(draft, &id, partition));
+            // At a lower feature level, only the gate keeps a partition until the leader has found room.
+            draft.remember(&id, |facts| facts.is_gated = is_paced || !checks_room);
             begin_warm_up(draft, &id, partition, partition.target.as_ref());
             changed += 1;
         }

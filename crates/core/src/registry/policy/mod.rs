@@ -36,6 +36,7 @@ use crate::{
     base::{
         id::SessionId,
         key::{Key, Kind, PartitionId},
+        level::WITH_ROOM,
         name::Name,
     },
     dataflow::definition::OwnershipOptions,
@@ -62,7 +63,7 @@ pub const WARM_UP_LABEL: (&str, &str) = ("quorate.warm-up", "1");
 /// The payload of [`Command::Policy`](crate::Command::Policy).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PolicyCommand {
-    /// Drains a worker now and whenever it registers.
+    /// Drains a worker by force, now and whenever it registers.
     Cordon(Name),
     /// Ends a cordon, and its drain.
     Uncordon(Name),
@@ -100,7 +101,7 @@ pub enum PolicyCommand {
     /// Requests the releases that are [`due`] for these partitions. The scheduler has given them places in the gate, and
     /// names the ready standby that takes over, if there is a choice, or the worker that has room if the partition [`needs_room`].
     Admit(Vec<(PartitionId, Option<Name>)>),
-    /// Cancels the optional moves of these partitions, if they still wait for the gate.
+    /// Cancels the optional moves of these partitions, if they still wait for the gate or their targets have no room.
     Cancel(Vec<PartitionId>),
     /// Changes some options of a shard set.
     Configure(Name, ShardSetOptions),
@@ -110,6 +111,8 @@ pub enum PolicyCommand {
     DrainServing(Name),
     /// Like `Crashed`, if the session has declared this file lock. The sender has found the lock free.
     Died(SessionId, String),
+    /// Like `Cordon`, with the drain of `DrainServing`.
+    CordonServing(Name),
 }
 
 /// A step that a partition's policies have made due.
@@ -237,9 +240,23 @@ pub fn is_stopping(state: &State, worker: &Worker) -> bool {
     worker.state == WorkerState::Draining && record.is_some_and(|it| it.is_stopping)
 }
 
-/// Returns whether a partition of a drained worker may leave only for a worker that has room for it, and has no target yet.
+/// Returns whether a worker is drained without force, and can stay.
+pub(crate) fn keeps_serving(state: &State, worker: &Worker) -> bool {
+    let Some(session) = worker.session else { return false };
+    worker.state == WorkerState::Draining
+        && state.policy(&session).is_some_and(|facts| facts.serves_while_drained)
+        && !has_announced_stop(state, worker)
+        && !is_evicted(state, session)
+}
+
+/// Returns whether a partition of a drained worker leaves only when the leader names a worker that has room for it.
 #[must_use]
 pub fn needs_room(state: &State, id: &PartitionId, partition: &Partition) -> bool {
+    if state.level() >= WITH_ROOM {
+        let owner = partition.owner.as_ref().and_then(|owner| state.worker(&owner.worker));
+        return owner.is_some_and(|worker| keeps_serving(state, worker));
+    }
+
     let session = partition.owner.as_ref().and_then(|owner| state.policy(&owner.session));
     session.is_some_and(|it| it.serves_while_drained)
         && partition.target.is_none()

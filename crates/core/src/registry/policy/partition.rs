@@ -76,6 +76,8 @@ pub struct PartitionFacts {
     pub state_loss: Option<StateLoss>,
     /// The epoch before its owner's grant, if that worker may still have the state of that epoch in memory.
     pub previous_epoch: Option<Epoch>,
+    /// Until its next grant: the drained worker that has released it, and takes it back if no other worker has room after all.
+    pub fallback: Option<Name>,
 }
 
 impl PartitionFacts {
@@ -132,6 +134,7 @@ impl PartitionFacts {
         self.former.truncate(claim.unwrap_or(FORMER_MAX));
         (self.may_wait, self.moving_ms, self.failures.is_unsaved) = (false, None, false);
         self.is_gated = false;
+        self.fallback = None;
         self.failures.is_task_failing = false;
         self.granted_ms = (self.crashes > 0).then_some(now_ms);
     }

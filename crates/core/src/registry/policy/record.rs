@@ -19,7 +19,7 @@ use crate::{
         key::{ConnectionId, Key, Kind, PartitionId},
         level::{
             WITH_BREAKERS, WITH_GATE, WITH_HEARTBEATS, WITH_KEPT_LINEAGE, WITH_LINKS,
-            WITH_POLICIES, WITH_PROTECTED_SESSIONS, WITH_REPLICAS, WITH_REPORTS,
+            WITH_POLICIES, WITH_PROTECTED_SESSIONS, WITH_REPLICAS, WITH_REPORTS, WITH_ROOM,
             WITH_SERVING_DRAINS, WITH_TEAMS,
         },
         name::Name,
@@ -132,6 +132,7 @@ extensible! {
         29 => serves_while_drained in session, since WITH_SERVING_DRAINS;
         30 => is_protected in session, since WITH_PROTECTED_SESSIONS;
         31 => run_lock in session, since WITH_PROTECTED_SESSIONS;
+        32 => fallback in partition, since WITH_ROOM;
     }
 }
 

@@ -16,7 +16,10 @@ use crate::{
     cluster::setting::Settings,
     dataflow::definition::{OwnershipOptions, ownership::ownership_options},
     keys::expiry::Deadline,
-    registry::policy::{Motion, PolicyId, PolicyRecord, Subject},
+    registry::{
+        policy::{Motion, PolicyId, PolicyRecord, Subject},
+        room::Room,
+    },
     store::{
         record::{Record, Versioned},
         reply::KeyedRecord,
@@ -42,6 +45,8 @@ pub(crate) struct Draft<'a> {
     options: BTreeMap<Name, OwnershipOptions>,
     /// The members of groups that are in motion, once the command has asked.
     pub(crate) motion: Option<Motion>,
+    /// The room of the workers, once the command has asked.
+    room: Option<Box<Room<'a>>>,
 }
 
 /// A record before and after the changes of a draft.
@@ -63,6 +68,7 @@ impl<'a> Draft<'a> {
             deadlines: BTreeMap::new(),
             options: BTreeMap::new(),
             motion: None,
+            room: None,
         }
     }
 
@@ -205,6 +211,11 @@ impl<'a> Draft<'a> {
     pub(crate) fn options(&mut self, network: &Name) -> OwnershipOptions {
         let known = self.options.entry(network.clone());
         known.or_insert_with(|| ownership_options(self.state, network)).clone()
+    }
+
+    /// Returns the room that workers had before the command, less what the command has reserved.
+    pub(crate) fn room(&mut self) -> &mut Room<'a> {
+        self.room.get_or_insert_with(|| Box::new(Room::of(self.state)))
     }
 
     /// Deletes a record, if there is one.

@@ -1,8 +1,14 @@
 //! `OwnershipService`: cordons, pins, warm-up, holds and observed loads.
 
-use quorate_core::{Command, PartitionId, Reply, internal::policy::PolicyCommand};
+use quorate_core::{
+    Command, PartitionId, Reply,
+    internal::{
+        policy::PolicyCommand,
+        room::{safe_cordon, without_room},
+    },
+};
 use quorate_proto::{
-    ConvertError,
+    ConvertError, ErrorDetails,
     convert::{
         self,
         write::{partition_id, required_session},
@@ -11,6 +17,7 @@ use quorate_proto::{
 };
 use tonic::{Request, Response, Status, async_trait};
 
+use super::workers::before_drain;
 use crate::service::{
     call::{
         caller::Caller,
@@ -33,18 +40,29 @@ impl OwnershipService for Policies {
     async fn cordon(&self, request: Request<v1::CordonRequest>) -> Changed {
         let (request, caller) = self.writer.open(request);
         let name = convert::name(&request.name, "name")?;
-        let command = if request.uncordon {
-            PolicyCommand::Uncordon(name)
-        } else {
-            PolicyCommand::Cordon(name)
-        };
-        self.commit(command, request.context, caller).await
+        if request.uncordon {
+            return self.commit(PolicyCommand::Uncordon(name), request.context, caller).await;
+        }
+
+        let mut command = PolicyCommand::Cordon(name.clone());
+        // A retry must match its first attempt, also if the feature level has risen in between.
+        let sender = Sender::new(request.context, &Command::Policy(command.clone()), caller)?;
+        let view = before_drain(&self.writer, &sender, &name).await?;
+        if !request.force {
+            command = safe_cordon(&view.state, &name).map_err(ErrorDetails::from)?;
+        }
+        let count = without_room(&view.state, &name);
+        drop(view);
+        self.send(command, &sender, Some(count)).await
     }
 
     async fn drain_serving(&self, request: Request<v1::DrainServingRequest>) -> Changed {
         let (request, caller) = self.writer.open(request);
-        let command = PolicyCommand::DrainServing(convert::name(&request.name, "name")?);
-        self.commit(command, request.context, caller).await
+        let name = convert::name(&request.name, "name")?;
+        let command = PolicyCommand::DrainServing(name.clone());
+        let sender = Sender::new(request.context, &Command::Policy(command.clone()), caller)?;
+        let count = without_room(&before_drain(&self.writer, &sender, &name).await?.state, &name);
+        self.send(command, &sender, Some(count)).await
     }
 
     async fn pin(&self, request: Request<v1::PinRequest>) -> Changed {
@@ -101,12 +119,21 @@ impl Policies {
         context: Option<v1::WriteContext>,
         caller: Caller,
     ) -> Changed {
-        let command = Command::Policy(command);
-        let sender = Sender::new(context, &command, caller)?;
-        let (header, reply) = self.writer.commit(command, &sender).await?;
+        let sender = Sender::new(context, &Command::Policy(command.clone()), caller)?;
+        self.send(command, &sender, None).await
+    }
+
+    async fn send(
+        &self,
+        command: PolicyCommand,
+        sender: &Sender,
+        without_room: Option<u32>,
+    ) -> Changed {
+        let (header, reply) = self.writer.commit(Command::Policy(command), sender).await?;
         let Reply::Changed { changed } = reply else { return Err(wrong_reply(&reply)) };
         let mut response = v1::OwnershipResponse::default();
         (response.header, response.changed) = (Some(header.into()), changed);
+        response.without_room = without_room;
         Ok(Response::new(response))
     }
 }

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use quorate_core::{
-    Command, Key, Load, LoadId, Reason, Record, RegisterWorker, Rejection, Reply, SessionId, State,
+    Command, Key, KeyRange, Load, LoadId, Name, Need, Reason, Record, RegisterWorker, Rejection,
+    Reply, Right, SessionId, State,
+    internal::{policy::PolicyCommand, room::without_room},
 };
 use quorate_proto::{
     ConvertError, ErrorDetails,
@@ -102,15 +104,25 @@ impl WorkerService for Workers {
         request: Request<v1::DrainWorkerRequest>,
     ) -> Result<Response<v1::DrainWorkerResponse>, Status> {
         let (request, caller) = self.writer.open(request);
-        let (name, drain) = (convert::name(&request.name, "name")?, !request.undrain);
+        let name = convert::name(&request.name, "name")?;
+        let drain = !request.undrain;
+        let command = if drain && !request.force {
+            Command::Policy(PolicyCommand::DrainServing(name.clone()))
+        } else {
+            Command::DrainWorker { name: name.clone(), drain }
+        };
         let sender = Sender::new(request.context, &(&name, drain), caller)?;
-        match self.writer.commit(Command::DrainWorker { name, drain }, &sender).await? {
-            (header, Reply::Changed { changed: releasing }) => {
-                let header = Some(header.into());
-                Ok(Response::new(v1::DrainWorkerResponse { header, releasing }))
-            }
-            (_, reply) => Err(wrong_reply(&reply)),
+
+        let mut response = v1::DrainWorkerResponse::default();
+        if drain {
+            let view = before_drain(&self.writer, &sender, &name).await?;
+            response.without_room = without_room(&view.state, &name);
         }
+        let (header, reply) = self.writer.commit(command, &sender).await?;
+        let Reply::Changed { changed } = reply else { return Err(wrong_reply(&reply)) };
+        response.header = Some(header.into());
+        response.releasing = changed;
+        Ok(Response::new(response))
     }
 
     async fn leave(
@@ -153,6 +165,17 @@ impl Workers {
         let view = self.writer.coordinator().read(Freshness::Linearizable, deadline).await;
         view.map_err(|unanswered| status::read(&unanswered))
     }
+}
+
+/// Returns the latest view, in which a drain or a cordon of `worker` looks for room.
+pub(super) async fn before_drain(
+    writer: &Writer,
+    sender: &Sender,
+    worker: &Name,
+) -> Result<Arc<View>, Status> {
+    let need = Need::new(Right::Write, KeyRange::Single(Key::worker(worker)));
+    let (view, _) = writer.basis(sender, &[need]).await?;
+    Ok(view)
 }
 
 fn read_loads(loads: &[v1::ObservedLoad]) -> Result<Vec<(LoadId, Load)>, ConvertError> {

@@ -21,6 +21,7 @@ use quorate_core::{
             suspects,
         },
         replicas::{self, standbys_of},
+        room::{Room, is_protected},
         timing::RETRY_MS,
     },
     registry::plan::{EvacuationCause, Move, MoveReason},
@@ -58,6 +59,8 @@ pub struct Gate<'a> {
     /// The shards that are ready to split.
     pub(crate) splits: Vec<PartitionId>,
     pub(crate) motion: Motion,
+    /// Built on first use.
+    room: Option<Room<'a>>,
 }
 
 /// Why an operation cannot pass.
@@ -121,6 +124,7 @@ impl<'a> Gate<'a> {
             resizing: BTreeSet::new(),
             splits: Vec::new(),
             motion: Motion::of(state),
+            room: None,
         };
         for (labels, members) in &view.requirements {
             let Some(fleet) = gate.fleets.of_partition(labels) else { continue };
@@ -145,7 +149,14 @@ impl<'a> Gate<'a> {
             .is_some_and(|it| self.now_ms < it.standby_crashes.retry_at_ms())
             && standbys_of(self.state, id).iter().all(|it| it.worker != *to);
 
+        // A plan counts on the room that the moves in progress will free.
+        let partition = self.state.partition(id);
+        let lacks_room = !is_drain
+            && partition.is_some_and(|partition| is_protected(self.state, partition))
+            && !self.room().fits(id, to);
+
         let must_wait = kills_target
+            || lacks_room
             || self.is_obsolete(id)
             || is_for_balance && is_resizing
             || !is_drain && needs_gate(self.state, id, Some(to)) && self.is_futile(id, to);
@@ -157,6 +168,10 @@ impl<'a> Gate<'a> {
         let closed =
             self.windows.iter().filter(|(key, it)| key.1 == Purpose::Move && it.is_closed());
         closed.map(|(_, it)| it.failed.partitions.iter().map(|(_, id)| id).collect())
+    }
+
+    pub(crate) fn room(&mut self) -> &mut Room<'a> {
+        self.room.get_or_insert_with(|| Room::of(self.state))
     }
 
     /// Returns whether a queued move is about to be cancelled, since its target has gone. Plans count it there until then.
@@ -213,7 +228,7 @@ impl<'a> Gate<'a> {
         for (id, facts) in active(self.state) {
             let Some(handoff) = &facts.handoff else { continue };
             let Some(number) = view.partition(id) else { continue };
-            // A drain also empties a worker whose partitions fit nowhere else: the operator has asked for that.
+            // A forced drain also empties a worker whose partitions fit nowhere else: the operator has asked for that.
             if handoff.purpose == Purpose::Drain && view.worker_of[number as usize].is_none() {
                 let usage = usage.get_or_insert_with(|| Usage::without_traffic(view));
                 if view.worker_numbers().all(|it| usage.rule(number, it).is_some()) {

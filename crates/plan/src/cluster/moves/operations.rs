@@ -11,12 +11,13 @@ use quorate_core::{
             PartitionFacts, PolicyStep, Purpose, active, due, is_warming_up, needs_room,
             ownership_options,
         },
+        room::Room,
         unsettled,
     },
 };
 
 use super::gate::{Blocked, Gate};
-use crate::cluster::{placement::usage::Usage, view::ClusterView};
+use crate::cluster::view::ClusterView;
 
 /// A partition's way to its next owner.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,7 +46,7 @@ pub enum Step {
     Probe,
     /// It waits for a place.
     Gate(Blocked),
-    /// The scheduler cancels it, since it would fail. The balancer plans again later.
+    /// The scheduler cancels it, since it would fail or its target has no room. The balancer plans again later.
     Cancel,
     /// The scheduler asks the owner to release it.
     Release,
@@ -73,7 +74,7 @@ pub fn operations(view: &ClusterView, state: &State, now_ms: u64) -> Vec<Operati
     let splits = std::mem::take(&mut gate.splits);
     let splitting: BTreeSet<&PartitionId> = splits.iter().collect();
     let mut options = BTreeMap::new();
-    let mut usage = None;
+    let mut room_anywhere = None;
     // With whether each must pass the gate.
     let mut all = Vec::new();
 
@@ -92,15 +93,14 @@ pub fn operations(view: &ClusterView, state: &State, now_ms: u64) -> Vec<Operati
             let is_futile = facts.is_gated
                 && operation.purpose == Purpose::Move
                 && partition.target.as_ref().is_some_and(|it| gate.is_futile(id, it));
-            operation.step = if is_futile { Step::Cancel } else { Step::Release };
-            if needs_room(state, id, partition)
-                && let Some(number) = view.partition(id)
-            {
-                let usage = usage.get_or_insert_with(|| Usage::without_traffic(view));
-                if view.worker_numbers().all(|worker| usage.rule(number, worker).is_some()) {
-                    operation.step = Step::Room;
-                }
-            }
+            operation.step = if needs_room(state, id, partition) {
+                let room = room_anywhere.get_or_insert_with(|| Room::of(state).with_untargeted());
+                if room.takers(id, 1).is_empty() { Step::Room } else { Step::Release }
+            } else if is_futile || gate.room().blocks_move(id) {
+                Step::Cancel
+            } else {
+                Step::Release
+            };
         }
         all.push((operation, facts.is_gated));
     }

@@ -3,12 +3,15 @@
 //! Each use breaks ties in its own way, by spread and then by load.
 
 use quorate_core::{
-    Name, PartitionId, State, WorkerState,
-    internal::{policy::needs_room, replicas::promotable},
+    Name, Partition, PartitionId, PartitionState, State, WorkerState,
+    internal::{policy::needs_room, replicas::promotable, room::Room, unsettled},
+    registry::plan::MoveReason,
 };
 
 use super::{links::Cuts, usage::Usage};
-use crate::cluster::{holds::Holds, view::ClusterView};
+use crate::cluster::{
+    balancing::rebalance::Draft, holds::Holds, policy::BalancePolicy, view::ClusterView,
+};
 
 /// How well a worker suits a partition. Lower is better.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -79,23 +82,69 @@ pub fn successors(
     // The byte budgets are those of the last grants.
     view.bytes = None;
     view.tie(state, &Holds::of(state, now_ms));
-    let mut usage = Usage::without_traffic(view);
+    let view = &*view;
+    let mut draft = Draft::new(view, BalancePolicy::of(state.settings()));
+    count_begun_moves(&mut draft, state);
+    let mut room = Room::of(state).with_untargeted();
     let mut choose = |id: &PartitionId| {
         let partition = view.partition(id)?;
-        let workers: Vec<u32> = if needs_room(id) {
-            view.worker_numbers()
-                .filter(|worker| usage.rule(partition, *worker).is_none())
-                .collect()
+        let names = if needs_room(id) {
+            drain_candidates(&mut draft, &mut room, state, id)
         } else {
-            choices(id)?.into_iter().filter_map(|name| view.worker(name)).collect()
+            choices(id)?.into_iter().cloned().collect()
         };
-        let best = workers.into_iter().min_by_key(|it| {
-            (!usage.fits(partition, *it), usage.rank(partition, *it), usage.load(*it))
+        let usage = &draft.usage;
+        let best = names.iter().filter_map(|name| view.worker(name)).min_by_key(|worker| {
+            (!usage.fits(partition, *worker), usage.rank(partition, *worker), usage.load(*worker))
         })?;
-        usage.shift(partition, best);
-        Some(view.workers[best as usize].name.clone())
+
+        let name = &view.workers[best as usize].name;
+        draft.shift(partition, best, MoveReason::Place);
+        room.reserve(id, name);
+        Some(name.clone())
     };
     let mut chosen: Vec<_> = partitions.into_iter().map(|id| (id.clone(), choose(&id))).collect();
     chosen.retain(|(id, successor)| successor.is_some() || !needs_room(id));
     chosen
+}
+
+/// Counts each partition that is on its way at its target, so that the next ones spread evenly.
+fn count_begun_moves(draft: &mut Draft<'_>, state: &State) {
+    let view = draft.usage.view;
+    for (key, _, partition) in unsettled::<Partition>(state) {
+        if partition.state != PartitionState::Assigned
+            && let Some(target) = partition.target.as_ref().and_then(|name| view.worker(name))
+            && let Some(number) = key.as_partition().and_then(|id| view.partition(&id))
+            && draft.usage.of(number) != Some(target)
+        {
+            draft.shift(number, target, MoveReason::Place);
+        }
+    }
+}
+
+/// Returns the workers with room among which a drained partition's next owner is chosen. Its target may have warmed up, and
+/// placement knows its zones and its traffic, so either is the only candidate if it has room.
+fn drain_candidates(
+    draft: &mut Draft<'_>,
+    room: &mut Room<'_>,
+    state: &State,
+    id: &PartitionId,
+) -> Vec<Name> {
+    let view = draft.usage.view;
+    let ready = promotable(state, id);
+    let target = state.partition(id).and_then(|partition| partition.target.as_ref());
+    if let Some(target) = target
+        && (ready.is_empty() || ready.contains(&target))
+        && room.fits(id, target)
+    {
+        return vec![target.clone()];
+    }
+
+    if ready.is_empty()
+        && let Some(best) = view.partition(id).and_then(|number| draft.choose(number))
+        && room.fits(id, &view.workers[best as usize].name)
+    {
+        return vec![view.workers[best as usize].name.clone()];
+    }
+    room.takers(id, usize::MAX)
 }

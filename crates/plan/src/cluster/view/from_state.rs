@@ -15,7 +15,7 @@ use quorate_core::{
         policy::{NETWORK_VALUE, names_networks, network_label, serves},
     },
     registry::{
-        component::{COMPONENT_VALUE, component_label, components, names_components},
+        component::{COMPONENT_VALUE, Declarers, component_label, components, names_components},
         plan::counts_on,
     },
 };
@@ -96,6 +96,8 @@ pub(crate) struct Implied {
     restricted: BTreeSet<Name>,
     /// Networks that some worker does not serve.
     declined: BTreeSet<Name>,
+    /// By network: the labels of the components that some worker declares for it. Empty if all workers declare theirs.
+    claimed: BTreeMap<Name, BTreeSet<String>>,
 }
 
 impl Implied {
@@ -104,7 +106,7 @@ impl Implied {
         let of = |it: &Self| {
             (it.components, it.restricted.contains(network), it.declined.contains(network))
         };
-        of(self) == of(other)
+        of(self) == of(other) && self.claimed.get(network) == other.claimed.get(network)
     }
 
     pub(crate) fn of(state: &State) -> Self {
@@ -121,8 +123,20 @@ impl Implied {
         let declined =
             names.filter(|name| choosy.iter().any(|it| !serves(state, it, name))).collect();
         let components = workers().any(|it| names_components(&it.labels));
-        Self { level: state.level(), components, restricted, declined }
+        let is_mixed = components && workers().any(|worker| !names_components(&worker.labels));
+        let claimed = if is_mixed { claimed_components(state) } else { BTreeMap::new() };
+        Self { level: state.level(), components, restricted, declined, claimed }
     }
+}
+
+fn claimed_components(state: &State) -> BTreeMap<Name, BTreeSet<String>> {
+    let declarers = Declarers::of(state);
+    let mut claimed = BTreeMap::new();
+    for (name, ..) in records::<Network>(state) {
+        let labels = declarers.components(&name).map(component_label).collect();
+        claimed.insert(name, labels);
+    }
+    claimed
 }
 
 pub(crate) fn workers(state: &State, implied: &Implied) -> Vec<WorkerSpec> {
@@ -231,9 +245,13 @@ pub(crate) fn partition_spec(
         requires.insert(network_label(&id.network), NETWORK_VALUE.to_owned());
     }
     if implied.components {
-        let declared = partition.requires.keys().find(|name| is_of_component(name));
+        let components = required_components(state, &id, partition);
+        let claimed = implied.claimed.get(&id.network);
+        let is_claimed = |label: &&String| claimed.is_some_and(|labels| labels.contains(*label));
+        let own = partition.requires.keys().find(|name| is_of_component(name));
+        let declared = own.or_else(|| components.iter().map(|(label, _)| label).find(is_claimed));
         requires.extend(declared.map(|name| (DECLARED.to_owned(), name.clone())));
-        requires.extend(required_components(state, &id, partition));
+        requires.extend(components);
     }
     Some(PartitionSpec {
         id,

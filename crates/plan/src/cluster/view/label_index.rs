@@ -6,9 +6,10 @@ use quorate_core::{WorkerState, registry::component::COMPONENT_LABEL};
 
 use super::{Labels, WorkerSpec};
 
-/// The implied label of a worker that declares no components, and so accepts all. No real label has this name.
+/// The implied label of a worker that declares no components, and so accepts those that no other declares. No real label has this name.
 pub(crate) const ANY_COMPONENT: &str = "";
-/// An implied requirement whose value names a label that a process itself requires, so that [`ANY_COMPONENT`] does not do.
+/// An implied requirement whose value names a label for which [`ANY_COMPONENT`] does not do: a process itself requires it,
+/// or another worker declares it.
 pub(crate) const DECLARED: &str = "";
 /// The first name after those that start with [`COMPONENT_LABEL`].
 const AFTER_COMPONENTS: &str = "component;";

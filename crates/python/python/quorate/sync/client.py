@@ -409,13 +409,16 @@ class Client:
         """
         self.native.shard_sets().delete(name, force)
 
-    def cordon(self, worker: str) -> None:
-        """Drains a worker now and whenever it registers. It need not exist."""
-        self.native.cordon(worker, True)
+    def cordon(self, worker: str, *, force: bool = False) -> None:
+        """Drains a worker now and whenever it registers. It need not exist.
+
+        The worker keeps serving each partition until another worker has room for it. With `force`, it releases them all.
+        """
+        self.native.cordon(worker, True, force)
 
     def uncordon(self, worker: str) -> None:
         """Ends a cordon and its drain."""
-        self.native.cordon(worker, False)
+        self.native.cordon(worker, False, False)
 
     def pin(self, *partitions: str, worker: str | None = None) -> None:
         """Keeps partitions, such as `"carts/7"`, on `worker` or else on their owners. They still fail over."""

@@ -44,6 +44,8 @@ pub(super) struct Heartbeat {
 pub(super) struct ShardReport {
     pub(super) partition: PartitionId,
     pub(super) token: i64,
+    /// The request to release that it answers, if it names one.
+    pub(super) release_id: Option<i64>,
     pub(super) event: Event,
 }
 
@@ -151,5 +153,6 @@ fn report(set: &Name, message: &v1::ShardReport) -> Result<ShardReport, ConvertE
         ShardReportType::SaveFailed => Event::SaveFailed(error_text(&message.error)),
         ShardReportType::Unspecified => return Err(ConvertError::new("type", "required")),
     };
-    Ok(ShardReport { partition, token: message.token, event })
+    let release_id = Some(message.release_id).filter(|id| *id != 0);
+    Ok(ShardReport { partition, token: message.token, release_id, event })
 }

@@ -65,14 +65,20 @@ pub(super) fn owned(state: &State, request: &Heartbeat, session: SessionId) -> O
             owned.merged.extend(merged.map(|(id, epoch)| (id, epoch, record.modified)));
             continue;
         }
-        let Some(shard) = describe(state, request, key, partition) else { continue };
+        let Some(mut shard) = describe(state, request, key, partition) else { continue };
         // A release counts only for the latest request, so a worker must learn of each new one.
         let asked_at = shard.release.then_some(record.modified);
+        shard.release_id = asked_at.map_or(0, release_id);
         owned.digest = digest(&(owned.digest, shard.shard, shard.token, shard.loading, asked_at));
         owned.shards.push(shard);
     }
     owned.shards.sort_by_key(|shard| shard.shard);
     owned
+}
+
+/// Identifies a request to release by the revision of the partition's record, which changes when the request does.
+fn release_id(asked_at: Revision) -> i64 {
+    i64::try_from(asked_at.get()).unwrap_or(i64::MAX)
 }
 
 /// Returns `None` for a partition that is no shard of the worker's set.
@@ -129,6 +135,15 @@ fn news(state: &State, report: &ShardReport, cursor: &Cursor) -> Result<Option<R
     let epoch = partition.epoch.unwrap_or_default();
     if epoch.token() != report.token {
         return Err(format!("has the token {}, not {}", epoch.token(), report.token));
+    }
+
+    // The worker may have resumed its work since, and may still repeat its answer to the earlier request.
+    let answers_request = matches!(report.event, Event::Released | Event::SaveFailed(_));
+    if answers_request
+        && partition.state != PartitionState::Assigned
+        && let Some(id) = report.release_id.filter(|id| *id != release_id(modified))
+    {
+        return Err(format!("has the release_id {}, not {id}", release_id(modified)));
     }
 
     Ok(match &report.event {
