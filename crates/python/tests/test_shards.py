@@ -246,6 +246,8 @@ def test_a_move_waits_for_the_warm_up_and_shards_wait_for_a_restart(run):
             assert [(it.policy, it.worker) for it in await client.holds("warm")] == [("pin", "warm.a")]
             await client.unpin(hold.partition)
             await client.cordon("warm.a")
+            assert len(first.owned()) == 2
+            await client.cordon("warm.a", force=True)
             await until(lambda: not first.owned())
             await client.uncordon("warm.a")
             await until(lambda: len(first.owned()) == 2)

@@ -213,6 +213,7 @@ impl Worker {
                     let mut report = ShardReport {
                         partition: shard.partition,
                         token: shard.token,
+                        release_id: shard.release_id,
                         ..Default::default()
                     };
                     report.set_type(ShardReportType::Released);

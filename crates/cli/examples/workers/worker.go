@@ -11,10 +11,20 @@ import (
 	"syscall"
 	"time"
 
+	"golang.org/x/sys/unix"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	pb "worker/quorate/v1"
 )
+
+// uptime reads Linux's clock that also runs while the machine is suspended. The one behind time.Since does not.
+func uptime() time.Duration {
+	var now unix.Timespec
+	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &now); err != nil {
+		log.Fatal(err)
+	}
+	return time.Duration(now.Nano())
+}
 
 // sweep stands for your work. The guard makes the store refuse the write once the shard has another owner.
 func sweep(ctx context.Context, conn *grpc.ClientConn, shard *pb.OwnedShard, now time.Time) {
@@ -34,7 +44,7 @@ func main() {
 		conn, err := grpc.NewClient(endpoints[attempt%len(endpoints)], grpc.WithTransportCredentials(insecure.NewCredentials()))
 		for err == nil {
 			request.Leaving = stop.Err() != nil
-			sent := time.Now()
+			sent := uptime()
 			ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
 			var response *pb.HeartbeatResponse
 			if response, err = pb.NewPartitionServiceClient(conn).Heartbeat(ctx, request); err != nil {
@@ -46,8 +56,8 @@ func main() {
 			}
 			for _, shard := range response.GetShards() {
 				if shard.Release { // No work is in flight here. Otherwise, finish and save it first.
-					request.Reports = append(request.Reports, &pb.ShardReport{Partition: shard.Partition, Token: shard.Token, Type: pb.ShardReportType_SHARD_REPORT_TYPE_RELEASED})
-				} else if now := time.Now(); now.Sub(sent).Milliseconds() < int64(response.ValidForMs) {
+					request.Reports = append(request.Reports, &pb.ShardReport{Partition: shard.Partition, Token: shard.Token, ReleaseId: shard.ReleaseId, Type: pb.ShardReportType_SHARD_REPORT_TYPE_RELEASED})
+				} else if now := time.Now(); (uptime() - sent).Milliseconds() < int64(response.ValidForMs) {
 					sweep(ctx, conn, shard, now)
 				}
 			}

@@ -11,6 +11,11 @@ import grpc
 from quorate.v1 import heartbeat_pb2, network_pb2_grpc, store_pb2, store_pb2_grpc
 
 
+def seconds() -> float:
+    """Reads a clock that also runs while the machine is suspended. On macOS, CLOCK_MONOTONIC does."""
+    return time.clock_gettime(getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC))
+
+
 def sweep(channel: grpc.Channel, shard: heartbeat_pb2.OwnedShard, now_ms: int) -> None:
     """Stands for your work. The guard makes the store refuse the write once the shard has another owner."""
     print(f"sweeping {shard.partition} with token {shard.token} at {now_ms}", flush=True)
@@ -23,7 +28,7 @@ def sweep(channel: grpc.Channel, shard: heartbeat_pb2.OwnedShard, now_ms: int) -
 def serve(channel: grpc.Channel, request: heartbeat_pb2.HeartbeatRequest) -> None:
     """Sends heartbeats to one coordinator, until the worker has left."""
     while True:
-        sent = time.monotonic()
+        sent = seconds()
         response = network_pb2_grpc.PartitionServiceStub(channel).Heartbeat(request, timeout=3)
         if response.left:
             return
@@ -31,11 +36,12 @@ def serve(channel: grpc.Channel, request: heartbeat_pb2.HeartbeatRequest) -> Non
         del request.reports[:]
         for shard in response.shards:
             if shard.release:  # No work is in flight here. Otherwise, finish and save it first.
-                request.reports.add(partition=shard.partition, token=shard.token, type="SHARD_REPORT_TYPE_RELEASED")
+                report = request.reports.add(partition=shard.partition, token=shard.token, release_id=shard.release_id)
+                report.type = heartbeat_pb2.SHARD_REPORT_TYPE_RELEASED
 
         now_ms = int(time.time() * 1000)
         for shard in response.shards:
-            if not shard.release and time.monotonic() < sent + response.valid_for_ms / 1000:
+            if not shard.release and seconds() < sent + response.valid_for_ms / 1000:
                 sweep(channel, shard, now_ms)
 
 

@@ -31,6 +31,11 @@ struct Memory {
     valid_until: Option<Instant>,
     /// The reports that no response has acknowledged.
     reports: Vec<ShardReport>,
+    /// Whether it names the requests that it answers. Then it repeats a release for as long as the shard is listed.
+    names_requests: bool,
+    /// The latest request to release each shard.
+    requests: BTreeMap<u32, i64>,
+    repeated: BTreeMap<u32, ShardReport>,
     /// The shards that it has given back, with their tokens.
     failed: BTreeSet<(u32, i64)>,
     is_leaving: bool,
@@ -60,7 +65,8 @@ impl Worker {
             ..Default::default()
         };
 
-        let memory = Arc::<Mutex<Memory>>::default();
+        let memory = Memory { names_requests: request.reports_serving, ..Memory::default() };
+        let memory = Arc::new(Mutex::new(memory));
         let calls = Calls::new(world, &program);
         program.spawn(run(world.clone(), calls, request, memory.clone()));
         Self { name: name.to_owned(), program, memory }
@@ -103,6 +109,7 @@ async fn run(
             memory.finish_work(&world);
             memory.add_wrong_report(&world);
             request.reports.clone_from(&memory.reports);
+            request.reports.extend(memory.repeated.values().cloned());
             request.leaving = memory.is_leaving;
             memory.next_report()
         };
@@ -147,6 +154,7 @@ impl Memory {
             response.shards.iter().any(|listed| listed.shard == number && listed.token == token)
         };
         self.shards.retain(|number, shard| is_listed(*number, shard.token));
+        self.repeated.retain(|number, report| is_listed(*number, report.token));
         if was_suspended && !self.shards.is_empty() {
             world.count("a suspended worker resumes");
         }
@@ -155,6 +163,9 @@ impl Memory {
         }
 
         for listed in &response.shards {
+            if listed.release && self.names_requests {
+                self.requests.insert(listed.shard, listed.release_id);
+            }
             let phase = match self.shards.get(&listed.shard).map(|shard| shard.phase) {
                 None if listed.release => {
                     self.report(listed.shard, listed.token, ShardReportType::Released);
@@ -206,7 +217,10 @@ impl Memory {
         let may_be_asked_for =
             self.shards.get(&number).is_some_and(was_asked_for) || !self.reports.is_empty();
         if !may_be_asked_for && world.fault("a report is wrong", 10) {
-            self.report(number, token, ShardReportType::Released);
+            let partition = partition(number).to_string();
+            let mut report = ShardReport { partition, token, ..Default::default() };
+            report.set_type(ShardReportType::Released);
+            self.reports.push(report);
         }
     }
 
@@ -223,6 +237,10 @@ impl Memory {
             ShardReport { partition: partition(shard).to_string(), token, ..Default::default() };
         report.set_type(event);
         report.error = "disk full\nat line 1".to_owned();
+        report.release_id = self.requests.get(&shard).copied().unwrap_or(0);
+        if event == ShardReportType::Released && report.release_id != 0 {
+            self.repeated.insert(shard, report.clone());
+        }
         self.reports.push(report);
     }
 }

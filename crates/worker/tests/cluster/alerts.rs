@@ -55,7 +55,7 @@ async fn a_worker_that_neither_accepts_links_nor_releases_is_reported() {
     };
     until("it owns a partition", async || owned().await.is_some()).await;
     let (id, _) = owned().await.unwrap();
-    client.move_partitions(vec![id.clone()], None).await.unwrap();
+    client.drain_worker(&name("mute")).force().await.unwrap();
     rig.alerts(
         &format!("partition_releasing/{id}"),
         "worker mute has not stopped its processes (a)",

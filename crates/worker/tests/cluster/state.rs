@@ -76,7 +76,8 @@ async fn counts_are_exact_though_workers_die_and_partitions_move() {
     cluster.worker("w3", components());
     reach(&cluster, 3).await;
     let partitions = [0, 1].map(|index| quorate_core::PartitionId { network: name("net"), index });
-    cluster.client.move_partitions(partitions.into(), None).await.unwrap();
+    let moved = async || cluster.client.move_partitions(partitions.to_vec(), None).await.is_ok();
+    until("w3 has registered, so the move is accepted", moved).await;
     reach(&cluster, 4).await;
     reach(&cluster, 5).await;
     assert_eq!(counts(&cluster).await, [RECORDS / 5; 5]);

@@ -96,6 +96,13 @@ async fn an_idle_worker_waits_and_writes_nothing_but_learns_of_a_change_immediat
     assert_eq!(log_index(), before);
     assert!((29..=30).contains(&began.elapsed().as_secs()), "each call is held for 2 s");
 
+    // A move needs a worker with room. Balancing waits for a second before it gives that worker a share.
+    let mut other = Worker::new(&cluster, 1, "b");
+    other.beat().await;
+    let joined = tokio::spawn(async move { other.beat().await });
+    until("it has registered", async || client.list_workers().await.unwrap().value.len() == 2)
+        .await;
+
     let began = Instant::now();
     let (response, moved) = tokio::join!(
         worker.beat(),
@@ -104,6 +111,58 @@ async fn an_idle_worker_waits_and_writes_nothing_but_learns_of_a_change_immediat
     moved.unwrap();
     assert_eq!(response["shards"][0]["release"], true);
     assert!(began.elapsed() < Duration::from_millis(100), "{:?}", began.elapsed());
+    joined.abort();
+}
+
+#[tokio::test(crate = "simulated")]
+async fn a_repeated_report_does_not_answer_a_later_request_to_release() {
+    let (cluster, client) = cluster_with_set(1).await;
+    let mut owner = Worker::new(&cluster, 1, "a");
+    owner.own(1).await;
+    let mut other = Worker::new(&cluster, 2, "b");
+    other.beat().await;
+    other.beat().await;
+    let move_to = async |worker: &str| {
+        client.move_partitions(vec![partition("carts/0")], Some(&name(worker))).await.unwrap();
+    };
+    let answer = |response: Value, event: &str| {
+        let mut answer = report(&response["shards"][0], event);
+        answer["release_id"] = response["shards"][0]["release_id"].clone();
+        answer
+    };
+
+    move_to("carts.b").await;
+    let asked = owner.beat().await;
+    let first = json!([answer(asked.clone(), "released"), answer(asked, "save_failed")]);
+    move_to("carts.a").await;
+    assert_eq!(owner.report(first.clone()).await["shards"][0]["release"], false);
+
+    // The worker has resumed its work, and its cursor comes to cover the second request.
+    move_to("carts.b").await;
+    owner.report(first.clone()).await;
+    let asked = owner.report(first).await;
+    assert_eq!(asked["shards"][0]["release"], true, "{asked}");
+    assert!(asked["skipped"][0].as_str().unwrap().contains("release_id"), "{asked}");
+
+    assert_eq!(owner.report(answer(asked, "released")).await["shards"], json!([]));
+}
+
+#[tokio::test(crate = "simulated")]
+async fn a_drain_and_a_cordon_report_what_has_no_room_and_release_it_only_by_force() {
+    for method in ["worker/drain", "ownership/cordon"] {
+        let (cluster, _client) = cluster_with_set(2).await;
+        let mut worker = Worker::new(&cluster, 1, "a");
+        let shards = worker.own(2).await;
+
+        let response = must(&worker.channel, method, json!({ "name": "carts.a" })).await;
+        assert_eq!(response["without_room"], 2, "{response}");
+        for _ in 0..5 {
+            assert_eq!(worker.beat().await["shards"], json!(shards));
+        }
+
+        must(&worker.channel, method, json!({ "name": "carts.a", "force": true })).await;
+        until("it is asked", async || worker.beat().await["shards"][0]["release"] == true).await;
+    }
 }
 
 #[tokio::test(crate = "simulated")]
@@ -291,7 +350,7 @@ async fn a_drained_worker_that_leaves_is_asked_again_for_what_it_could_not_save(
     let (cluster, client) = cluster_with_set(1).await;
     let mut worker = Worker::new(&cluster, 1, "a");
     let failed = report(&worker.own(1).await[0], "save_failed");
-    client.drain_worker(&name("carts.a")).await.unwrap();
+    client.drain_worker(&name("carts.a")).force().await.unwrap();
     assert_eq!(worker.beat().await["shards"][0]["release"], true);
     assert_eq!(worker.report(failed.clone()).await["shards"][0]["release"], false);
 

@@ -161,7 +161,7 @@ fn a_program_that_ignores_sigterm_is_killed() {
     chain.write("in", "stubborn\n");
     let _worker = chain.worker();
     let pid = chain.lines("pid", 1)[0].parse().unwrap();
-    chain.0.run(&["worker", "drain", "w"]).text(0);
+    chain.0.run(&["worker", "drain", "w", "--force"]).text(0);
     until_blocking("it is killed", || !runs(pid));
 }
 

@@ -1,4 +1,4 @@
-//! `worker drain` when the other workers lack room.
+//! `worker drain`, `worker cordon` and `partition move` when the other workers lack room.
 
 use quorate_testkit::internal::until_blocking;
 
@@ -15,7 +15,7 @@ fn register(cluster: &Cluster, name: &str, cores: u32) -> Running {
 
 #[test]
 #[ignore = "slow"]
-fn a_drain_names_what_fits_nowhere_and_can_keep_serving_it() {
+fn a_drain_names_what_fits_nowhere_and_keeps_serving_it() {
     let cluster = Cluster::start();
     let file = cluster.dir().join("net.toml");
     let processes = (0..6).map(|at| {
@@ -33,6 +33,8 @@ fn a_drain_names_what_fits_nowhere_and_can_keep_serving_it() {
     until_blocking("a owns all", || owned(&cluster, "a") == 6);
     let _b = register(&cluster, "b", 4);
 
+    let drain = cluster.run(&["worker", "drain", "a"]);
+    assert!(drain.code == Some(1) && drain.stderr.contains("keeps serving"), "{drain:?}");
     let drain = cluster.run(&["worker", "drain", "a", "--keep-serving"]);
     assert!(
         drain.code == Some(0) && drain.stderr.contains("has room for 2 partitions"),
@@ -40,8 +42,7 @@ fn a_drain_names_what_fits_nowhere_and_can_keep_serving_it() {
     );
     until_blocking("b is full", || owned(&cluster, "b") == 4);
     cluster.run(&["member", "transfer"]).text(0);
-    let waited =
-        cluster.run(&["worker", "drain", "a", "--keep-serving", "--wait", "--timeout", "3s"]);
+    let waited = cluster.run(&["worker", "drain", "a", "--wait", "--timeout", "3s"]);
     assert!(
         waited.code == Some(1) && waited.stderr.contains("still owns 2 partitions"),
         "{waited:?}"
@@ -50,13 +51,23 @@ fn a_drain_names_what_fits_nowhere_and_can_keep_serving_it() {
     assert_eq!(holds.iter().filter(|hold| hold["policy"] == "room").count(), 2, "{holds:?}");
 
     let _c = register(&cluster, "c", 2);
-    cluster.run(&["worker", "drain", "a", "--keep-serving", "--wait"]).text(0);
+    cluster.run(&["worker", "drain", "a", "--wait"]).text(0);
     assert_eq!(["a", "b", "c"].map(|worker| owned(&cluster, worker)), [0, 4, 2]);
 
-    // An ordinary drain releases them all the same, also after one that keeps serving.
-    cluster.run(&["worker", "drain", "c", "--keep-serving"]).text(0);
-    let drain = cluster.run(&["worker", "drain", "c", "-o", "json"]);
+    let partitions = cluster.json(&["partition", "list"]);
+    let on_c = partitions.iter().find(|row| row["owner"] == "c").unwrap()["id"].as_str().unwrap();
+    cluster.run(&["partition", "move", on_c]).fails(1, &["no other worker has room"]);
+    cluster.run(&["partition", "pin", on_c, "--to", "b"]).fails(1, &["worker b has no room"]);
+
+    let cordon = cluster.run(&["worker", "cordon", "c"]);
+    assert!(
+        cordon.code == Some(1) && cordon.stderr.contains("room for 2 partitions"),
+        "{cordon:?}"
+    );
+    let drain = cluster.run(&["worker", "drain", "c", "--force", "-o", "json"]);
     assert!(drain.stderr.contains("they will be unowned"), "{drain:?}");
     assert_eq!(drain.json()[0]["without_room"].as_array().unwrap().len(), 2);
     until_blocking("c is empty", || owned(&cluster, "c") == 0);
+    cluster.run(&["worker", "cordon", "b", "--force"]).text(0);
+    until_blocking("b is empty", || owned(&cluster, "b") == 0);
 }

@@ -163,7 +163,7 @@ fn the_list_shows_what_owners_report() {
     assert!(!text(&["partition", "list"]).contains("STATUS"));
 
     // So that it is not granted again.
-    cluster.run(&["worker", "drain", "w1"]).text(0);
+    cluster.run(&["worker", "drain", "w1", "--force"]).text(0);
     report(1, ReportType::Failed, "no disk");
     assert_eq!(shown(), json!([["serving", null], ["failed", "no disk"]]));
     assert!(text(&["partition", "list"]).contains("failed: no disk"));

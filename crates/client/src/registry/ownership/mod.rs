@@ -59,7 +59,7 @@
 //!         OwnershipEvent::Assigned(partition) | OwnershipEvent::Changed(partition) => {
 //!             // What ran in an earlier epoch ends by itself: it may not act any more.
 //!             running.insert(partition.id().clone(), tokio::spawn(run(partition.clone())));
-//! #           client.drain_worker(&Name::new("w1")?).await?;
+//! #           client.drain_worker(&Name::new("w1")?).force().await?;
 //!         }
 //!         OwnershipEvent::ReleaseRequested(partition) | OwnershipEvent::Deleted(partition) => {
 //!             if let Some(task) = running.remove(partition.id()) {

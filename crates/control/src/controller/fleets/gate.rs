@@ -269,12 +269,12 @@ fn standbys_that_fail_do_not_make_their_workers_count_as_unable_to_load() {
 }
 
 #[test]
-fn a_drain_ends_although_its_partitions_fit_nowhere_else() {
+fn a_forced_drain_ends_although_its_partitions_fit_nowhere_else() {
     let mut world = World::new();
     (0..3).for_each(|it| world.add(&format!("w{it}"), loader(0)));
     world.define("n", 12, 3, Default::default());
     world.run(5_000);
-    drain(&mut world, "w0", true);
+    world.apply(Command::DrainWorker { name: name("w0"), drain: true });
     world.run(5_000);
     assert_eq!(world.owned_by("w0"), []);
 }

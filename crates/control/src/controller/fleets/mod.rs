@@ -12,6 +12,7 @@ mod oracle;
 mod policies;
 mod replicas;
 mod reports;
+mod room;
 mod world;
 
 use std::{collections::BTreeMap, panic};

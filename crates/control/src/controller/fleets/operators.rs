@@ -18,7 +18,7 @@ use quorate_core::{
     State, WorkerState,
     dataflow::definition::OwnershipOptions,
     fixtures::{name, resources},
-    internal::{policy::PolicyCommand, status::Report},
+    internal::{policy::PolicyCommand, room::safe_cordon, status::Report},
     registry::plan::Basis,
 };
 
@@ -153,13 +153,13 @@ impl World {
 
     /// Drains a worker as the command line and the RPC do by default.
     pub(super) fn drain(&mut self, worker: &Name) -> bool {
-        self.try_apply(Command::DrainWorker { name: worker.clone(), drain: true }.into()).is_ok()
+        self.policy(PolicyCommand::DrainServing(worker.clone())).is_ok()
     }
 
     /// Cordons a worker as the command line, the RPC and the recovery action do by default.
     pub(super) fn cordon(&mut self, worker: &Name) {
         self.oracle.cordoned.insert(worker.clone());
-        self.policy(PolicyCommand::Cordon(worker.clone())).unwrap();
+        self.policy(safe_cordon(&self.state, worker).unwrap()).unwrap();
     }
 }
 

@@ -184,7 +184,11 @@ pub(super) fn set(copies: usize, count: u32, standbys: u32) -> World {
 }
 
 pub(super) fn drain(world: &mut World, worker: &str, drain: bool) {
-    world.apply(Command::DrainWorker { name: name(worker), drain });
+    if drain {
+        assert!(world.drain(&name(worker)));
+    } else {
+        world.apply(Command::DrainWorker { name: name(worker), drain });
+    }
 }
 
 fn at_risk(world: &World, workers: &[&str]) -> usize {

@@ -24,7 +24,7 @@
 //! | `worker_cannot_load` | a worker's [loads or tasks fail](docs/concepts/ownership.md#loading-serving-failed) while those of others succeed |
 //! | `state_lost` | an owner died or gave up with [unsaved state](docs/operations/runbooks.md#state-was-lost) in the last ten minutes |
 //! | `standby_missing` | partitions of a network have too few ready [standbys](docs/guides/standbys.md#operating) |
-//! | `moves_stalled` | failed moves have [closed the gate](docs/operations/balancing.md#the-gate), or a move has waited five minutes for another or for a standby |
+//! | `moves_stalled` | failed moves have [closed the gate](docs/operations/balancing.md#the-gate), or a move has waited five minutes for another, for room or for a standby |
 //! | `partition_not_run` | a partition's owner [cannot run it](docs/concepts/ownership.md#workers-that-serve-some-networks) |
 //! | `worker_mass_loss` | [most of a large fleet](docs/concepts/ownership.md#mass-loss) has expired |
 //! | `connection_unusable` | a connection [has been unusable](docs/operations/runbooks.md#connections-are-broken) for too long |

@@ -211,7 +211,7 @@ fn state_that_cannot_be_saved_is_kept_in_a_drain_and_reported_as_lost_in_a_stop(
     a.reply("failed", json!({"partition": "s/0", "error": "disk full"}));
     assert_eq!(a.receives("error")["message"], "s/0 is yours: `failed` needs its `token`");
 
-    operate(&cluster, "worker drain s.a");
+    operate(&cluster, "worker drain s.a --force");
     failed["error"] = "disk full".into();
     let fail_saves = || loop {
         match a.next()["type"].take() {

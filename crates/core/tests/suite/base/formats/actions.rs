@@ -22,4 +22,5 @@ pub(super) fn add(golden: &mut Golden) {
     let elected = MemberAction::Elected { member: MemberId(2), term: Term(5), former: MemberId(1) };
     golden.add("actions.elected", &Command::RecordAction(elected));
     golden.add("actions.drain_serving", &Command::Policy(PolicyCommand::DrainServing(name("w"))));
+    golden.add("actions.cordon_serving", &Command::Policy(PolicyCommand::CordonServing(name("w"))));
 }
