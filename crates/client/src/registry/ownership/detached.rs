@@ -39,7 +39,7 @@ impl DetachedHolder {
     /// Stops after an announcement. It waits this long for the cluster to request the releases.
     pub fn stop(&mut self, wait: Duration, now: Instant) {
         self.lifecycle.begin_stop();
-        self.lifecycle.insist(now);
+        self.lifecycle.exit(now);
         self.lifecycle.announced(true, Some(wait), now);
     }
 

@@ -55,6 +55,7 @@ impl Run {
         let options = HolderOptions {
             reports_loads: agent.loads_ms.is_some(),
             keeps_state: agent.keeps_state,
+            force_stop_after: if agent.keeps_state { None } else { Some(Duration::ZERO) },
             stop_warm_up: agent.warms_ms.map(Duration::from_millis),
             ..HolderOptions::default()
         };
@@ -87,6 +88,16 @@ impl Run {
 
     pub(super) fn is_busy(&self, id: &PartitionId, now_ms: u64) -> bool {
         self.requests.get(id).is_some_and(|until_ms| now_ms < *until_ms)
+    }
+
+    fn end_requests(&mut self, now_ms: u64) {
+        let now = self.now(now_ms);
+        let lifecycle = &mut self.holder.borrow_mut().lifecycle;
+        for (id, _) in self.requests.extract_if(.., |_, until_ms| *until_ms <= now_ms) {
+            if let Some(epoch) = lifecycle.epoch_of(&id) {
+                lifecycle.caught_up(&id, epoch, now);
+            }
+        }
     }
 
     fn now(&self, now_ms: u64) -> Instant {
@@ -159,6 +170,7 @@ impl World {
         for (worker, agent) in &mut self.agents {
             let Some(run) = &mut agent.run else { continue };
             if work == Work::Follow {
+                run.end_requests(self.now_ms);
                 run.take_directives(self.now_ms);
             }
             if work == Work::Move || !run.open.is_empty() {
@@ -245,7 +257,7 @@ impl World {
                         lifecycle.failed(id, *epoch, SAVE_ERROR, now)
                     }
                     Step::Save { is_forced: false } if is_busy => {
-                        lifecycle.failed(id, *epoch, SAVE_ERROR, now)
+                        lifecycle.held_up(id, *epoch, now)
                     }
                     Step::Save { .. }
                         if now_ms < *began_ms.get_or_insert(now_ms) + agent.saves_ms =>

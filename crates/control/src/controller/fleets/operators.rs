@@ -4,7 +4,7 @@
 //!
 //! 1. An owner that does not stop is asked to release a partition only if its target has room, or without one, another worker.
 //! 2. No partition stays unowned while its last owner runs and has room for it.
-//! 3. An owner that does not stop releases no partition in which a request runs.
+//! 3. No partition is released while a request runs in it.
 //! 4. No state is lost.
 //! 5. A report that answers a withdrawn request releases nothing.
 //! 6. Once there is room, every drain ends.
@@ -82,8 +82,7 @@ impl World {
                 }
                 continue;
             };
-            let run = self.agents[&owner.worker].run.as_ref();
-            let Some(run) = run.filter(|run| run.stop.is_none()) else { continue };
+            let Some(run) = &self.agents[&owner.worker].run else { continue };
 
             if after.owner.is_none() {
                 assert!(
@@ -92,7 +91,10 @@ impl World {
                     owner.worker
                 );
                 rules.released.insert(id, (owner.worker.clone(), owner.session, self.now_ms));
-            } else if before.state == PartitionState::Assigned && after.state != before.state {
+            } else if run.stop.is_none()
+                && before.state == PartitionState::Assigned
+                && after.state != before.state
+            {
                 let takes = |worker: &Name| {
                     *worker != owner.worker
                         && after.target.as_ref().is_none_or(|target| target == worker)
