@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
-    Key, Name, Rejection, State,
+    KeyRange, Kind, Name, Rejection, State,
     dataflow::definition::EdgeShare,
     internal::{
         deployment::{PendingDefinition, below, find, has_offset},
@@ -151,8 +151,8 @@ fn processes_in(state: &State, name: &Name, area: &str) -> Vec<Name> {
     let mut processes = Vec::new();
     let mut start = prefix.clone().into_bytes();
     loop {
-        let from = Key::entry(start);
-        let next = state.records.iter_from(&from).next().filter(|(key, _)| key.kind == from.kind);
+        let range = KeyRange::Bounds { kind: Kind::Entry, start: start.into(), end: "".into() };
+        let next = state.range(&range).next();
         let Some(rest) = next.and_then(|(key, _)| key.bytes.strip_prefix(prefix.as_bytes())) else {
             return processes;
         };
