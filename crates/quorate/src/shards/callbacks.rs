@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
 
-use futures::{FutureExt as _, future::BoxFuture};
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use quorate_client::internal::resumed;
 use tokio::{sync::Notify, time::Instant};

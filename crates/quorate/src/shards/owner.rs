@@ -200,6 +200,7 @@ impl<'a> Term<'a> {
             expects_standbys: owner.options.standbys > 0,
             keeps_state: owner.state.is_some(),
             awaits_work: true,
+            awaits_saves: false,
             force_stop_after: owner.force_stop_after,
             load_timeout: owner.load_timeout,
             handoff_timeout: owner.handoff_timeout,
