@@ -62,7 +62,7 @@ async fn run(bytes: usize, is_periodic: bool) -> Result<[(&'static str, f64); 4]
         sleep_until(began + REQUEST_EVERY * number).await;
         requests.push(tokio::spawn(request(shards.clone(), number, Instant::now())));
     }
-    let mut latencies = Vec::new();
+    let mut latencies: Vec<Duration> = Vec::new();
     for request in requests {
         latencies.push(request.await??);
     }
@@ -82,7 +82,7 @@ async fn run(bytes: usize, is_periodic: bool) -> Result<[(&'static str, f64); 4]
 
     latencies.sort();
     let millis =
-        |per_mille| latencies[(latencies.len() - 1) * per_mille / 1_000].as_secs_f64() * 1e3;
+        |per_mille: usize| latencies[(latencies.len() - 1) * per_mille / 1_000].as_secs_f64() * 1e3;
     Ok([
         ("p99, ms", millis(990)),
         ("p99.9, ms", millis(999)),
