@@ -94,7 +94,7 @@ async fn level(context: &Context) -> Result<Level> {
     match quorate_client::internal::any_status(&context.client()?).await {
         Ok(status) => Ok(status.value.level),
         Err(error) if error.reason() == Some(Reason::PermissionDenied) => Ok(Level::NEWEST),
-        Err(error) => Err(context.explain(&error).into()),
+        Err(error) => Err(context.explain(&error)),
     }
 }
 
