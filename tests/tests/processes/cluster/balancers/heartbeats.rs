@@ -77,9 +77,8 @@ async fn workers_behind_haproxy_keep_their_sessions_when_a_coordinator_freezes()
     // Connections go to the coordinators in turn, so each gets one.
     let mut workers = Vec::new();
     for name in ["a", "b", "c"] {
-        let mut request = HeartbeatRequest::default();
-        request.set = "carts".into();
-        request.name = name.into();
+        let mut request =
+            HeartbeatRequest { set: "carts".into(), name: name.into(), ..Default::default() };
         let address = calls::connect(MemberId(1), proxy.address.parse()?)?;
         until("the session opens", async || address.heartbeat(&mut request).await.ok()).await;
         workers.push((address, request));

@@ -115,7 +115,6 @@ fn sizes(target: &Target) -> (usize, usize) {
 
 #[test]
 #[ignore = "slow"]
-#[expect(clippy::print_stdout, reason = "the figures in docs/internals/overload.md")]
 fn every_list_and_map_filled_to_the_size_limit_is_refused_within_512_mib() {
     let member = Member::start_capped();
     let mut generator = Generator::default();
