@@ -105,6 +105,7 @@ impl Owner {
             }
             let clients = term.clients.clone();
             self.table.set_has_left(term.is_leaving || self.stop.is_cancelled());
+            self.table.set_ready(self.stop.is_cancelled());
             term.leave().await;
             let resumed = async {
                 self.until_paused_is(false).await;
@@ -247,7 +248,8 @@ impl<'a> Term<'a> {
                 holder.lifecycle.progressed(Instant::now());
             }
             hosting.obey(holder);
-            owner.table.set_ready(*is_leaving || holder.lifecycle.is_ready());
+            // A set that was stopped says nothing about the readiness of its process.
+            owner.table.set_ready(is_stopped || holder.lifecycle.is_ready());
             if holder.lifecycle.is_finished() {
                 return;
             }
