@@ -16,7 +16,7 @@ use quorate_core::{
 };
 use serde_json::Value;
 
-use super::{Directory, Feed, NetworkView, PORT};
+use super::{Directory, NetworkView, PORT};
 use crate::{
     components::{Component, Components},
     flow::{ProcessName, RoutingRules, Share, Wiring},
@@ -90,30 +90,6 @@ impl Directory {
             timeout: own.timeout(),
             state_ttl: own.state_ttl(),
         })
-    }
-
-    /// Returns the sources and stateful processes of the definition that `feed` follows.
-    pub(crate) fn with_state(&self, feed: &Feed, components: &Components) -> Vec<ProcessName> {
-        let Feed::Definition(network) = feed else { return Vec::new() };
-        let record = self.networks.get(network).and_then(|view| view.network.as_ref());
-        let processes =
-            record.iter().flat_map(|it| &it.spec.processes).filter(|it| {
-                match components.get(&it.component) {
-                    Some(Component::Process(maker)) => maker.keeps_state,
-                    other => other.is_some(),
-                }
-            });
-        processes
-            .map(|it| ProcessName { network: network.clone(), process: it.id.clone() })
-            .collect()
-    }
-
-    /// Returns whether the network exists but no longer has the process, with any number of shards.
-    pub(crate) fn is_removed(&self, name: &ProcessName) -> bool {
-        let network = self.networks.get(&name.network).and_then(|view| view.network.as_ref());
-        let is_it = |id: &Name| logical_id(id) == logical_id(&name.process);
-        self.setup(name).is_none()
-            && network.is_some_and(|it| !it.spec.processes.iter().any(|it| is_it(&it.id)))
     }
 
     pub(crate) fn placements(&self, network: &Name, components: &Components) -> Placements {

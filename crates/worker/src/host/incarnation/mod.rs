@@ -241,20 +241,12 @@ impl Incarnation {
         event: WatchEvent,
         emit: &mut (impl FnMut(WorkerEvent) + Send),
     ) {
-        let with_state = self.directory.with_state(feed, &self.components);
         if !self.directory.take_in(feed, event) {
             return;
         }
         if let Feed::Definition(network) = feed {
             self.placements
                 .insert(network.clone(), self.directory.placements(network, &self.components));
-        }
-        // `network apply` warns of this too, but programs apply networks without it.
-        for ProcessName { network, process } in with_state
-            .iter()
-            .filter(|it| self.directory.is_removed(it) && self.suspensions.allows(it))
-        {
-            tracing::warn!(%network, %process, "removed from its network: its state or offset stays behind, and under a new id it starts from zero");
         }
         match feed {
             Feed::Network(network) | Feed::Definition(network) => self.sync(network, emit).await,
