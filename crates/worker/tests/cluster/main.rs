@@ -139,6 +139,7 @@ impl Cluster {
         options.limits = self.limits;
         options.address.clone_from(&self.address);
         options.metrics = Some(LOOPBACK);
+        options.plain_metrics = true;
         let (end, ended) = oneshot::channel();
         let (client, events) = (self.of_workers.clone(), self.events.clone());
         let task = tokio::spawn(async move {

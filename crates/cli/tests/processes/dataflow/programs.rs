@@ -242,7 +242,7 @@ command = ["sh", "-c", "read -r line; [ $line = 10 ] || {{ echo > stalled; sleep
 fn a_batch_command_fails_a_message_whose_key_it_would_lose_before_state() {
     let chain = Chain::start(&["cat", "lines"], "[cat]\ncommand = ['cat']\nbatch = {}");
     let _worker = chain.worker();
-    chain.0.run_with(&["network", "send", "n", "cat", "--keyed"], b"ann\tkeyed\n").fails(1, &[]);
+    chain.0.run_with(&["network", "send", "n", "cat", "--keyed"], b"ann\tkeyed\n").text(1);
     chain.assert_failed(&["batch.keys"]);
     assert!(!chain.0.run(&["kv", "list", "networks/n/state/"]).text(0).contains("keyed"));
     chain.0.run_with(&["network", "send", "n", "cat"], b"keyless\n").text(0);
