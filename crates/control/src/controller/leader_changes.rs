@@ -6,6 +6,7 @@ use std::{fmt::Debug, sync::Arc};
 use quorate_core::{
     Command, Grant, Key, Level, Load, LoadId, Owner, ProcessThroughput, Record, State, Throughput,
     fixtures::{accept, chain, empty_state, name, partition, put, register_worker},
+    internal::policy::PolicyCommand,
 };
 use quorate_plan::Strategies;
 
@@ -33,6 +34,8 @@ fn even() -> State {
     let owner = |index: u32| -> Owner { owners[(index / 4) as usize].clone() };
     let grants = (0..PARTITIONS).map(|it| Grant { partition: id(it), owner: owner(it) }).collect();
     accept(&mut state, &Command::AssignPartitions { grants });
+    let settled = owners.iter().map(|owner| (owner.worker.clone(), owner.session)).collect();
+    accept(&mut state, &Command::Policy(PolicyCommand::Settle(settled)));
     let load = |index| (LoadId::Partition(id(index)), Load { load_ppm: 500_000 });
     accept(&mut state, &Command::ReportLoads { loads: (0..PARTITIONS).map(load).collect() });
     let seen = |index| {
