@@ -6,7 +6,10 @@ use futures::{FutureExt as _, StreamExt as _, stream::BoxStream};
 use prost::Message as _;
 use quorate_core::{Need, Revision, State, internal::watch::Candidates};
 use quorate_etcd_api::{
-    etcdserverpb::{self as pb, watch_request::RequestUnion, watch_server::Watch},
+    etcdserverpb::{
+        self as pb, watch_create_request::FilterType, watch_request::RequestUnion,
+        watch_server::Watch,
+    },
     watch::{self, Effort, Step, Subscription, Watches},
 };
 use quorate_grpc::{
@@ -186,7 +189,12 @@ impl Stream {
         };
         let view = etcd.view(etcd.serializable(), &caller, &[]).await?;
         match request {
-            Some(RequestUnion::CreateRequest(request)) => {
+            Some(RequestUnion::CreateRequest(mut request)) => {
+                // The list outlives the request's reservation, and is searched for every change.
+                let known = [FilterType::Noput, FilterType::Nodelete].map(i32::from);
+                request.filters =
+                    known.into_iter().filter(|it| request.filters.contains(it)).collect();
+
                 let needs = [Need::read(watch::keys(&request))];
                 let (view, place) = match etcd.view(etcd.serializable(), &caller, &needs).await {
                     Ok(view) => (view, etcd.watches.admit(&caller.identity)),

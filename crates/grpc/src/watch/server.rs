@@ -3,6 +3,7 @@
 //! unchanged.
 
 use std::{
+    collections::BTreeSet,
     convert::Infallible,
     task::{Context, Poll},
     time::Duration,
@@ -64,7 +65,9 @@ impl WatchServer {
         );
         let message = messages.message().await?;
         let message = message.ok_or_else(|| Status::internal("the call has no message"))?;
-        let spec = WatchSpec::try_from(message)?;
+        let mut spec = WatchSpec::try_from(message)?;
+        // The list outlives the request's reservation, and is searched for every change.
+        spec.filter.kinds = Vec::from_iter(BTreeSet::from_iter(spec.filter.kinds));
         let selection = Selection::new(spec.filter.clone(), known);
         let interval = interval(spec.progress_interval);
         let watcher = hub.permit(identity.clone(), selection, deadline).await?;

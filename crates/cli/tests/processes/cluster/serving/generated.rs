@@ -80,6 +80,11 @@ fn paths_to_lists(
 }
 
 impl Target {
+    /// Returns the name of the list or map, which many methods may have in common.
+    pub(super) fn list(&self) -> &str {
+        self.fields.last().unwrap().full_name()
+    }
+
     pub(super) fn name(&self) -> String {
         let fields: Vec<_> = self.fields.iter().map(FieldDescriptor::name).collect();
         format!("{} {}", self.grpc_path, fields.join("."))
@@ -146,15 +151,19 @@ fn wrap(field: &FieldDescriptor, value: &[u8], message: &mut Vec<u8>) {
     message.extend_from_slice(value);
 }
 
-/// Returns a distinct key for each number below 11 million.
-fn key(number: usize) -> [u8; 5] {
-    let letter = |place: usize| b'a' + u8::try_from(number / place % 26).unwrap();
-    [letter(1), letter(26), letter(676), letter(17_576), letter(456_976)]
+/// Returns a short key. The first 750,000 are distinct.
+fn key(number: usize) -> [u8; 3] {
+    [number, number / 91, number / (91 * 91)].map(|digit| {
+        match u8::try_from(digit % 91).unwrap() + b'#' {
+            b'\\' => b'!',
+            character => character,
+        }
+    })
 }
 
 fn distinct_entries(map: &FieldDescriptor, bytes: usize) -> Vec<u8> {
     let mut head = Vec::new();
-    wrap(map, b"\x0a\x05aaaaa", &mut head);
+    wrap(map, b"\x0a\x03key", &mut head);
     let count = bytes / head.len();
     head.truncate(head.len() - key(0).len());
 

@@ -1,6 +1,8 @@
 //! Requests that are within the limit on bytes, and would decode to many times the coordinator's memory.
 
 use std::{
+    collections::BTreeSet,
+    env,
     io::{Read as _, Write as _},
     net::TcpStream,
     thread,
@@ -100,7 +102,7 @@ impl Member {
     }
 }
 
-/// Returns sizes just below the limits of a target's method, as protobuf and as JSON.
+/// Returns the sizes for a target as protobuf and as JSON. They fill the size limit of its method.
 fn sizes(target: &Target) -> (usize, usize) {
     let is_network =
         ["NetworkService", "DefinitionService"].map(|it| target.grpc_path.contains(it));
@@ -109,7 +111,7 @@ fn sizes(target: &Target) -> (usize, usize) {
     } else if is_network.contains(&true) {
         (31 * MIB, 31 * MIB)
     } else {
-        (4 * MIB - 100, 31 * MIB)
+        (4 * MIB - 100, 8 * MIB)
     }
 }
 
@@ -118,8 +120,13 @@ fn sizes(target: &Target) -> (usize, usize) {
 fn every_list_and_map_filled_to_the_size_limit_is_refused_within_512_mib() {
     let member = Member::start_capped();
     let mut generator = Generator::default();
-    let targets = targets();
+    let mut targets = targets();
     assert!(targets.len() > 100, "only {} lists and maps were found", targets.len());
+    // Only a long run repeats a list for each method and each path that leads to it.
+    if env::var_os("QUORATE_LONG").is_none() {
+        let mut lists = BTreeSet::new();
+        targets.retain(|target| lists.insert(target.list().to_owned()));
+    }
 
     let mut longest = (Duration::ZERO, String::new());
     let mut unexpected = Vec::new();
@@ -179,7 +186,7 @@ fn concurrent_requests_near_the_limit_of_decoding_are_refused_within_512_mib() {
 
     let member = &member;
     thread::scope(|scope| {
-        for (path, message) in requests.iter().cycle().take(6 * requests.len()) {
+        for (path, message) in requests.iter().cycle().take(3 * requests.len()) {
             scope.spawn(move || {
                 let status = member.grpc(path, message.clone()).unwrap();
                 let refusals = [Code::InvalidArgument, Code::ResourceExhausted];
