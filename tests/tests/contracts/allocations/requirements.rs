@@ -242,7 +242,7 @@ async fn a_network_loses_and_regains_a_pool_with_its_team() {
     assert_eq!(allocations().await, 6, "another member has the pool");
 
     allow(one, "second", &MEMBER[..1]).await;
-    assert_eq!(allocations().await, 2, "the holder may still use its raw requests");
+    assert_eq!(allocations().await, 1, "the holder may still use the raw request that fitted");
     super::resources::release_revoked(one).await;
     assert_eq!(allocations().await, 0);
     assert!(cluster.client().request_allocation(raw).await.is_err());
