@@ -58,7 +58,8 @@ fn pools_are_created_shared_and_deleted() {
     assert_eq!((&rows[1]["position"], &rows[1]["reason"]), (&json!(1), &json!("pool_full")));
     let table = cluster.run(&["allocation", "list", "--wide"]);
     assert!(table.text(0).contains("it needs 2500 cpu_millis, and 2000 of 4000 are free"));
-    create("cpu=1").text(0);
+    create("cpu=1").fails(1, &["exists with other settings"]);
+    cluster.run(&["pool", "set", "batch", "--capacity", "cpu=1"]).text(0);
     cluster
         .run(&["pool", "set", "batch", "--capacity", "cpu=3", "--tenant", "ads limit=cpu=none"])
         .text(0);
