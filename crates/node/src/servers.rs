@@ -12,11 +12,17 @@ use futures::{FutureExt as _, StreamExt as _, stream};
 use quorate_control::{activity::Panics, coordinator::Coordinator};
 use quorate_grpc::{
     http::{self, Shown},
-    metrics::{CertificateCollector, Metrics, StateCollector, StorageCollector, TokenCollector},
+    metrics::{
+        CertificateCollector, HasShedding as _, Metrics, StateCollector, StorageCollector,
+        TokenCollector,
+    },
     rpc::response_memory::ResponseMemory,
     service::{
         Context, OwnServices, WaitsFor,
-        call::connection_limit::{self, Budgets},
+        call::{
+            connection_limit::{self, Budgets},
+            decoding::Decoding,
+        },
         cluster::startup::{Served, Startup},
         forming_routes,
         keys::direct::DirectStore,
@@ -258,7 +264,9 @@ impl Servers {
             &stop,
             supervising,
         )));
+        let memory_bytes = self.config.node.memory_bytes;
         let context = Context {
+            decoding: Decoding::new(&self.config.limits, memory_bytes, self.metrics.shedding()),
             coordinator: coordinator.clone(),
             config: self.config.clone(),
             metrics: self.metrics.clone(),

@@ -40,6 +40,8 @@ pub struct Context {
     pub config: Arc<Config>,
     /// The metrics that the services update.
     pub metrics: Metrics,
+    /// The memory for decoded requests, which the JSON gateways share with the services.
+    pub decoding: call::decoding::Decoding,
     /// Tracks the tasks that the services spawn.
     pub tasks: TaskTracker,
     /// Cancels those tasks and ends every change stream.

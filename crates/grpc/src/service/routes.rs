@@ -175,9 +175,8 @@ fn session_service(context: &Context, reader: Reader, writer: Writer) -> Session
 fn call_layer(context: &Context, audit: Audit, slow_request_ms: Option<u64>) -> CallLayer {
     let in_contact = context.coordinator.store().in_contact();
     let slow = SlowLog::new(slow_request_ms, context.metrics.callers.clone(), in_contact);
-    let memory_bytes = context.config.node.memory_bytes;
-    let memory =
-        RequestMemory::new(&context.config.limits, memory_bytes, &context.metrics.shedding);
+    let decoding = context.decoding.clone();
+    let memory = RequestMemory::new(&context.config.limits, decoding, &context.metrics.shedding);
     let (coordinator, limits) = (context.coordinator.clone(), context.config.limits.clone());
     let (metrics, panics) = (context.metrics.rpc.clone(), coordinator.panics().clone());
     let admission = Some(Arc::new(Admission { coordinator, audit, limits: limits.clone() }));
@@ -204,7 +203,7 @@ fn etcd_off() -> axum::Router {
 }
 
 fn start_watches(context: &Context) -> Watches {
-    let Context { coordinator, config, metrics, tasks, shutdown } = context;
+    let Context { coordinator, config, metrics, tasks, shutdown, .. } = context;
     let (limits, streams) = (config.limits.clone(), metrics.streams.clone());
     Watches::start(coordinator.clone(), limits, streams, tasks, shutdown.clone())
 }

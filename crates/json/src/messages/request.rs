@@ -232,6 +232,17 @@ impl<'de> Visitor<'de> for Next<'_> {
     }
 
     fn visit_str<E: de::Error>(self, value: &str) -> Result<(), E> {
+        // A string may be as large as the request, so it is copied only once.
+        if let Slot::Field(field) | Slot::Item(field) = self.slot
+            && matches!(field.kind(), Kind::String | Kind::Bytes)
+            && !value.is_empty()
+        {
+            let encoded = &mut self.encoder.encoded;
+            encoding::encode_key(field.number(), WireType::LengthDelimited, encoded);
+            encoding::encode_varint(value.len() as u64, encoded);
+            encoded.extend_from_slice(value.as_bytes());
+            return Ok(());
+        }
         self.encoder.scalar(self.slot, value.into())
     }
 

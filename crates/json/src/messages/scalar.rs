@@ -50,7 +50,7 @@ fn resume(message: &mut DynamicMessage, json: &Value) -> Result<(), ConvertError
     Ok(())
 }
 
-/// Converts one value of a field. Strings are moved, since one may be as large as the request.
+/// Converts one value of a field.
 pub(super) fn single(name: &str, kind: &Kind, json: Value) -> Result<Field, ConvertError> {
     let hex = |text: &str| u64::from_str_radix(text, 16).ok().filter(|_| text.len() == 16);
     let whole = || json.as_u64().or_else(|| json.as_str()?.parse().ok());

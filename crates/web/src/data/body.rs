@@ -33,10 +33,8 @@ pub(super) struct Bodies {
 impl Bodies {
     /// Creates the budgets for bodies of at most `bytes_max` bytes.
     pub(super) fn new(context: &Context, bytes_max: usize) -> Self {
-        let shedding = context.metrics.shedding();
-        let config = &context.config;
-        let decoding = Decoding::new(&config.limits, config.node.memory_bytes, shedding);
-        Self { memory: Pool::new(bytes_max, shedding), bytes_max, decoding }
+        let memory = Pool::new(bytes_max, context.metrics.shedding());
+        Self { memory, bytes_max, decoding: context.decoding.clone() }
     }
 
     /// Reads a body and converts it. Also returns its memory reservation. A large body is converted

@@ -134,7 +134,7 @@ impl Gateway {
         let converter = method.clone();
         let convert = move |text: &[u8], sender: &_| {
             let _reservation = budget.reserve_json_tree(sender, text)?;
-            let frames: Vec<_> = converter.requests(text)?.iter().map(|it| frame(it)).collect();
+            let frames: Vec<_> = converter.requests(text)?.into_iter().map(frame).collect();
             Ok(frames.concat())
         };
         let (framed, reservation) = self.bodies.convert(body, &sender, convert).await?;

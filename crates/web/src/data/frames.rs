@@ -1,19 +1,17 @@
 //! gRPC message framing: a compression flag byte, the length, then the message.
 
 use axum::body::Bytes;
-use bytes::{Buf as _, BufMut as _, BytesMut};
+use bytes::Buf as _;
 
 /// Size of the frame header in bytes.
 const HEAD: usize = 5;
 
-/// Frames a message, uncompressed, as a request body.
-pub(super) fn frame(message: &[u8]) -> Bytes {
+/// Frames a message, uncompressed, as a request body. It is not copied if it has spare capacity.
+pub(super) fn frame(mut message: Vec<u8>) -> Bytes {
     let length = u32::try_from(message.len()).expect("requests are limited to less than 4 GiB");
-    let mut body = BytesMut::with_capacity(HEAD + message.len());
-    body.put_u8(0);
-    body.put_u32(length);
-    body.put_slice(message);
-    body.freeze()
+    message.reserve_exact(HEAD);
+    message.splice(..0, [0].into_iter().chain(length.to_be_bytes()));
+    message.into()
 }
 
 /// Splits a chunked body into messages. They are never compressed, since the gateway does not
@@ -48,7 +46,7 @@ mod tests {
 
     #[test]
     fn messages_come_whole_from_pieces_of_any_size() {
-        let body = [frame(b"one"), frame(b""), frame(b"three")].concat();
+        let body = ["one", "", "three"].map(|text| frame(text.into())).concat();
         for size in 1..=body.len() {
             let (mut frames, mut found) = (Frames::default(), Vec::new());
             for piece in body.chunks(size) {

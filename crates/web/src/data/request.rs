@@ -43,7 +43,7 @@ impl JsonCall {
 
         budget.check_json_lists(text)?;
         let encoded = self.method.request_from_text(text).map_err(ErrorDetails::from)?;
-        Ok(GrpcCall { method: self.method.clone(), framed: frame(&encoded) })
+        Ok(GrpcCall { method: self.method.clone(), framed: frame(encoded) })
     }
 
     /// Converts a parsed request.
@@ -56,7 +56,7 @@ impl JsonCall {
         }
 
         let method = self.method.for_request(&json);
-        let framed = frame(&method.request(&json).map_err(ErrorDetails::from)?);
+        let framed = frame(method.request(&json).map_err(ErrorDetails::from)?);
         Ok(GrpcCall { method, framed })
     }
 }

@@ -219,8 +219,9 @@ mod tests {
             metrics.callers.clone(),
             tokio::sync::watch::channel(true).1,
         ));
+        let decoding = decoding::Decoding::new(&limits, None, &metrics.shedding);
         let layer = CallLayer {
-            memory: RequestMemory::new(&limits, None, &metrics.shedding),
+            memory: RequestMemory::new(&limits, decoding, &metrics.shedding),
             metrics: metrics.rpc,
             schema: &decoding::OWN_SCHEMA,
             panics: panics.clone(),

@@ -145,14 +145,13 @@ pub(crate) struct Reservations {
 }
 
 impl RequestMemory {
-    /// `memory_bytes` is `node.memory_bytes`.
-    pub(crate) fn new(limits: &Limits, memory_bytes: Option<u64>, shedding: &Shedding) -> Self {
+    pub(crate) fn new(limits: &Limits, decoding: Decoding, shedding: &Shedding) -> Self {
         let pool = |bytes_max| Pool::new(bytes_max, shedding);
         Self {
             calls: pool(limits.request_bytes_max),
             networks: pool(network_bytes_max(limits)),
             streams: pool(limits.request_bytes_max),
-            decoding: Decoding::new(limits, memory_bytes, shedding),
+            decoding,
         }
     }
 
@@ -364,7 +363,9 @@ mod tests {
     const PIPELINE: &str = "/quorate.v1.StoreService/Pipeline";
 
     fn memory() -> RequestMemory {
-        RequestMemory::new(&Limits::default(), None, &Metrics::new().shedding)
+        let limits = Limits::default();
+        let shedding = Metrics::new().shedding;
+        RequestMemory::new(&limits, Decoding::new(&limits, None, &shedding), &shedding)
     }
 
     fn caller(port: u16) -> Identity {

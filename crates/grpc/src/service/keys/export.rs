@@ -61,7 +61,7 @@ impl ExportService for Exports {
         let needs = [Need::read(range.clone())];
         let (view, header) = self.reader.view(request.read, &caller, &needs).await?;
         let permit = self.slots.take(caller.identity.limited_account(&view.state)?)?;
-        let Context { coordinator, config, tasks, shutdown, metrics } = self.context.clone();
+        let Context { coordinator, config, tasks, shutdown, metrics, .. } = self.context.clone();
         let (idle_ms, identity, (sender, receiver)) =
             (config.limits.snapshot_idle_ms_max, caller.identity, mpsc::channel(AHEAD));
         let sending = async move {

@@ -180,7 +180,7 @@ fn concurrent_requests_near_the_limit_of_decoding_are_refused_within_512_mib() {
     let requests = [
         ("/quorate.v1.NetworkService/Apply", network),
         ("/quorate.v1.StoreService/Transaction", transaction),
-        ("/quorate.v1.DefinitionService/Apply", definition(140_000)),
+        ("/quorate.v1.DefinitionService/Apply", definition(95_000)),
         ("/quorate.v1.DefinitionService/Apply", definition(2_000_000)),
     ];
 

@@ -41,10 +41,13 @@ const EXPANSION_MAX: usize = 16;
 const LIMIT_BYTES_MIN: usize = 64 << 20;
 /// A coordinator with less than this recommended minimum has the same limits.
 const MEMORY_BYTES_MIN: usize = 512 << 20;
-/// Decoded calls take at most the coordinator's memory divided by this.
-const CALLS_DIVISOR: usize = 8;
-/// Likewise for calls that describe a network.
-const NETWORKS_DIVISOR: usize = 4;
+/// The pool of ordinary calls is the coordinator's memory divided by this. Handlers convert and copy what was
+/// decoded, so they may need twice as much.
+const ORDINARY_DIVISOR: usize = 16;
+/// Likewise for the pool of networks and of all other requests that decode to much.
+const HEAVY_DIVISOR: usize = 4;
+/// A call with a higher estimate is heavy. A flood of those must not shed the batches of a pipeline.
+const ORDINARY_BYTES_MAX: usize = 4 << 20;
 /// A scan of JSON checks its limit after each piece of this size.
 const JSON_PIECE_BYTES: usize = 64 << 10;
 /// A tree of JSON values is converted to a second one.
@@ -60,10 +63,12 @@ pub struct Decoding {
     networks: Arc<Budget>,
 }
 
-/// The limit for one decoded request, and the pool for all of its kind.
+/// The limit for one decoded request, and the pools that it reserves in.
 #[derive(Debug)]
 pub struct Budget {
-    pool: Pool,
+    /// `None` for networks, which may wait long for their plans.
+    ordinary: Option<Pool>,
+    heavy: Pool,
     bytes_max: usize,
     /// The configuration that `bytes_max` follows from, for errors.
     rule: String,
@@ -73,21 +78,25 @@ impl Decoding {
     /// Creates the budgets of a coordinator. `memory_bytes` is `node.memory_bytes`.
     pub fn new(limits: &Limits, memory_bytes: Option<u64>, shedding: &Shedding) -> Self {
         let memory = usize::try_from(memory::limit(memory_bytes).bytes).unwrap_or(usize::MAX);
-        let budget = |request_bytes_max: usize, divisor: usize| {
-            let pool_bytes = memory.max(MEMORY_BYTES_MIN) / divisor;
+        let memory = memory.max(MEMORY_BYTES_MIN);
+        let ordinary = Pool::of_size(memory / ORDINARY_DIVISOR, shedding);
+        let pool_bytes = memory / HEAVY_DIVISOR;
+        let heavy = Pool::of_size(pool_bytes, shedding);
+
+        let budget = |request_bytes_max: usize, ordinary| {
             let expanded = request_bytes_max.saturating_mul(EXPANSION_MAX).max(LIMIT_BYTES_MIN);
             let rule = if expanded <= pool_bytes {
                 format!("limits.request_bytes_max = {}", limits.request_bytes_max)
             } else {
-                format!("1/{divisor} of the coordinator's memory")
+                format!("1/{HEAVY_DIVISOR} of the coordinator's memory")
             };
             let bytes_max = expanded.min(pool_bytes);
-            Arc::new(Budget { pool: Pool::of_size(pool_bytes, shedding), bytes_max, rule })
+            Arc::new(Budget { ordinary, heavy: heavy.clone(), bytes_max, rule })
         };
 
         Self {
-            calls: budget(limits.request_bytes_max, CALLS_DIVISOR),
-            networks: budget(network_bytes_max(limits), NETWORKS_DIVISOR),
+            calls: budget(limits.request_bytes_max, Some(ordinary)),
+            networks: budget(network_bytes_max(limits), None),
         }
     }
 
@@ -136,7 +145,11 @@ impl Budget {
         caller: &Identity,
         bytes: usize,
     ) -> Result<Option<Reservation>, Status> {
-        if bytes <= UNRESERVED_BYTES_MAX { Ok(None) } else { self.pool.reserve(caller, bytes) }
+        match &self.ordinary {
+            _ if bytes <= UNRESERVED_BYTES_MAX => Ok(None),
+            Some(ordinary) if bytes <= ORDINARY_BYTES_MAX => ordinary.reserve(caller, bytes),
+            _ => self.heavy.reserve(caller, bytes),
+        }
     }
 
     /// Returns the response to a request whose scan has failed.

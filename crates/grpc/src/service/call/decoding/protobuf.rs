@@ -100,7 +100,8 @@ impl<'a> ProtobufScan<'a> {
             }
             if self.position == *end {
                 let tree_bytes = json.as_deref().map_or(0, JsonScan::tree_bytes);
-                self.charge(tree_bytes)?;
+                // The typed form of the document is built beside its tree.
+                self.charge(tree_bytes + tree_bytes / 2)?;
                 self.end_field();
             }
         }

@@ -13,8 +13,10 @@ use super::ITEM_BYTES_MIN;
 
 /// The messages whose string is a JSON document, which the handler parses into a tree.
 const DOCUMENTS: [&str; 1] = [".quorate.v1.NetworkOptions"];
-/// A `Vec` doubles its capacity, and the nodes of a B-tree may be half empty.
-const SLACK: usize = 2;
+/// A `Vec` doubles its capacity.
+const LIST_SLACK: usize = 2;
+/// The nodes of a B-tree may be half empty, and a handler builds a map of its own from it.
+const MAP_SLACK: usize = 4;
 /// The capacity that a `Vec` allocates for its first item.
 const FIRST_ITEMS: usize = 4;
 /// The capacity of the node that a B-tree allocates for its first entry.
@@ -135,10 +137,11 @@ impl<'a> Types<'a> {
         let options = self.0.get(field.type_name()).and_then(|(_, item)| item.options.as_ref());
         let is_map = options.is_some_and(|options| options.map_entry());
         let first_capacity = if is_map { FIRST_ENTRIES } else { FIRST_ITEMS };
+        let slack = if is_map { MAP_SLACK } else { LIST_SLACK };
         let bytes = self.value_bytes(field);
         Repeated {
             first_bytes: (first_capacity * bytes).max(ITEM_BYTES_MIN),
-            further_bytes: (SLACK * bytes).max(ITEM_BYTES_MIN),
+            further_bytes: (slack * bytes).max(ITEM_BYTES_MIN),
         }
     }
 

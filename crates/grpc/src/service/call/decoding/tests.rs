@@ -94,12 +94,12 @@ fn input_that_the_scan_cannot_follow_is_malformed() {
 }
 
 #[test]
-fn concurrent_requests_share_a_pool_and_small_ones_need_none() {
+fn heavy_requests_of_all_kinds_share_a_pool_and_shed_no_ordinary_call() {
     let decoding = decoding();
     let reserve = |bytes| decoding.calls.reserve(&Identity::default(), bytes);
-    let largest = reserve(decoding.calls.bytes_max).unwrap();
-    assert_eq!(reserve(1 << 20).unwrap_err().code(), tonic::Code::ResourceExhausted);
-    assert!(reserve(UNRESERVED_BYTES_MAX).is_ok());
+    let largest = decoding.networks.reserve(&Identity::default(), 128 << 20).unwrap();
+    assert_eq!(reserve(8 << 20).unwrap_err().code(), tonic::Code::ResourceExhausted);
+    assert!(reserve(ORDINARY_BYTES_MAX).is_ok());
     drop(largest);
-    assert!(reserve(1 << 20).is_ok());
+    assert!(reserve(8 << 20).is_ok());
 }
