@@ -158,7 +158,7 @@ impl<'a> Serving<'a> {
 
         let limit = CANCEL_MAX.min(self.owner.handoff_timeout / 2);
         async move {
-            if cancels_task || cancels_saves || interrupts {
+            if cancels_task || cancels_saves {
                 drop(timeout(limit, shard.unguarded()).await);
             }
         }

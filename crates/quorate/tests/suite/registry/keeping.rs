@@ -70,7 +70,7 @@ async fn a_drain_waits_for_a_save_that_hangs_and_the_owner_serves_meanwhile() {
 
     is_up.send_replace(true);
     until("the drain ends", async || new.owned().len() == 1).await;
-    assert_eq!(*writes.borrow(), [0, 1, 2]);
+    assert_eq!(*writes.borrow(), [0, 1, 2, 2], "a periodic save, and then the handoff's");
     old.stop().await.unwrap();
 }
 
@@ -82,6 +82,7 @@ async fn tasks_that_fail_on_the_only_copy_leave_it_ready_and_serving() {
     let task = database.clone();
     let set =
         connect(&cluster).shards("s", 4).with_state(async |_, _| Ok(()), move |_, _| database());
+    let set = set.without_periodic_saves();
     let shards = set.with_task(move |_, _| task()).serve_at("a").await.unwrap();
     sleep(30 * SECOND).await;
     assert!(shards.is_ready() && shards.owned().len() == 4);

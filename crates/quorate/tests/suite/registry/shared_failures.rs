@@ -212,11 +212,10 @@ async fn a_new_copy_is_ready_when_it_serves_or_is_owed_nothing() {
     let client = connect(&cluster);
     client.put_setting(&name("maintenance"), "1").await.unwrap();
     let second = serve("second").await;
-    sleep(60 * SECOND).await;
-    assert!(!second.is_ready(), "it has not shown that it can load");
+    until("the copy in maintenance mode", async || second.is_ready()).await;
+    assert!(second.owned().is_empty());
     client.put_setting(&name("maintenance"), "0").await.unwrap();
-    until("the second copy", async || second.is_ready()).await;
-    assert_eq!(second.owned().len(), 1);
+    until("its share", async || second.owned().len() == 1).await;
 
     let spare = serve("spare").await;
     until("the spare copy", async || spare.is_ready()).await;
@@ -300,7 +299,8 @@ async fn a_copy_that_was_cut_off_discards_the_state_that_another_has_loaded_mean
     let cluster = SimCluster::serving(1).await;
     let database = Arc::new(Database::default());
     let program = cluster.program();
-    let first = database.set(&program.connect(), COUNT).serve_at("first").await.unwrap();
+    let set = database.set(&program.connect(), COUNT).without_periodic_saves();
+    let first = set.serve_at("first").await.unwrap();
     even(&[&first]).await;
     count(&first);
     program.isolate();

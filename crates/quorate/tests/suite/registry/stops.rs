@@ -187,19 +187,3 @@ async fn a_copy_is_unready_while_it_is_cut_off_whether_or_not_it_has_shards() {
     program.heal();
     until("both are ready again", async || owner.is_ready() && spare.is_ready()).await;
 }
-
-#[tokio::test(crate = "simulated")]
-async fn a_copy_that_starts_in_maintenance_mode_becomes_ready_without_shards() {
-    let cluster = SimCluster::serving(1).await;
-    let set =
-        || connect(&cluster).shards("s", 4).with_state(async |_, _| Ok(()), async |_, _| Ok(()));
-    let old = set().serve_at("old").await.unwrap();
-    until("all are loaded", async || old.owned().len() == 4).await;
-    connect(&cluster).put_setting(&name("maintenance"), "1").await.unwrap();
-
-    let new = set().serve_at("new").await.unwrap();
-    until("it is ready", async || new.is_ready()).await;
-    assert!(new.owned().is_empty());
-    connect(&cluster).reset_setting(&name("maintenance")).await.unwrap();
-    until("it gets its share", async || new.owned().len() == 2).await;
-}
