@@ -14,7 +14,7 @@ use super::{
     apply::ownership::lacks,
     component::{Declarers, components, lacked_component, names_components},
     labels::serves,
-    policy::{PolicyCommand, keeps_serving, of_partition},
+    policy::{PolicyCommand, has_announced_stop, keeps_serving, of_partition},
     standbys::promotable,
     unsettled::{owned_by, unsettled},
 };
@@ -199,7 +199,7 @@ impl<'a> Room<'a> {
     }
 
     /// Counts a partition on the first worker that has room. Returns false if none has.
-    pub(crate) fn reserve_anywhere(&mut self, id: &PartitionId) -> bool {
+    pub fn reserve_anywhere(&mut self, id: &PartitionId) -> bool {
         let Some(worker) = self.first_fit(id) else { return false };
         self.reserve(id, &worker);
         true
@@ -378,6 +378,10 @@ pub fn is_protected(state: &State, partition: &Partition) -> bool {
 /// Counts the partitions that a drain of `worker` would leave with it, since no other worker has room.
 #[must_use]
 pub fn without_room(state: &State, worker: &Name) -> u32 {
+    if state.worker(worker).is_some_and(|found| has_announced_stop(state, found)) {
+        return 0;
+    }
+
     let mut room = Room::of(state).with_untargeted();
     let mut count = 0;
     for (key, _, partition) in owned_by(state, worker) {

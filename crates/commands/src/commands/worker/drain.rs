@@ -89,7 +89,7 @@ pub(super) async fn cordon(context: &Context, args: &WorkerDrain) -> Result<()> 
             && !cordons_wait_for_room(&client).await.map_err(|error| context.explain(&error))?
         {
             let hint = "until its upgrade is complete, the cluster cannot keep them served: add a \
-                        worker, use `quorate worker drain`, or release them with --force";
+                        worker, drain instead of cordoning, or release them with --force";
             return Err(Failure::rejected(shortage).hint(hint).into());
         }
         let done = cordon_serving(&client, name).await.map_err(|error| context.explain(&error))?;

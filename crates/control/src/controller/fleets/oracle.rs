@@ -26,7 +26,7 @@ use quorate_plan::internal::describe_holds;
 
 use super::{
     agent::{Agent, LOAD_ERROR, SAVE_ERROR},
-    operators::{SLOTS, has_room},
+    operators::{SLOTS, free_slots},
     world::{TICK_MS, TTL_MS},
 };
 
@@ -145,7 +145,7 @@ impl Oracle {
         let (worker, epoch) = (&partition.owner.as_ref().unwrap().worker, partition.epoch.unwrap());
         // A drained worker takes back what it has released, if the room on the others has gone since.
         let is_returned = self.last.get(id).is_some_and(|(_, last)| last == worker)
-            && !self.has_taker(state, id, partition);
+            && self.spare_slots(state, id, partition) == 0;
         assert!(
             is_returned || !self.cordoned.contains(worker),
             "{id} was granted to the cordoned {worker}"
@@ -172,14 +172,13 @@ impl Oracle {
         assert_eq!(result.map_err(|it| it.reason), Err(Reason::StaleEpoch), "22: {id}");
     }
 
-    /// Returns whether a worker other than the owner could take a partition now.
-    fn has_taker(&self, state: &State, id: &PartitionId, partition: &Partition) -> bool {
+    /// Returns the room on the workers that could take a partition from its owner now.
+    fn spare_slots(&self, state: &State, id: &PartitionId, partition: &Partition) -> u64 {
         let owner = partition.owner.as_ref().map(|owner| &owner.worker);
-        state.all::<Worker>().any(|(name, _)| {
-            Some(&name) != owner
-                && self.may_own(state, (id, partition), &name)
-                && has_room(state, id, &name)
-        })
+        let takers = state
+            .all::<Worker>()
+            .filter(|(name, _)| Some(name) != owner && self.may_own(state, (id, partition), name));
+        takers.map(|(name, _)| free_slots(state, id, &name)).fold(0, u64::saturating_add)
     }
 
     fn may_own(
@@ -298,7 +297,11 @@ impl Oracle {
                     let limit_ms =
                         options.warm_up_ms.max(is_unsaved.then_some(30_000)).unwrap_or(0);
                     let is_late = self.is_late(wait, limit_ms, now_ms);
-                    assert!(!is_late, "{id} is past its warm-up");
+                    assert!(
+                        !is_late,
+                        "{id} is past its warm-up: {:?}",
+                        describe_holds(state, now_ms, |_| true)
+                    );
                 }
                 None => {
                     let grace_ms = options.restart_grace_ms.unwrap_or(0);
@@ -341,12 +344,17 @@ impl Oracle {
                 && !it.apart.is_disjoint(&partition.apart)
                 && (it.state != PartitionState::Assigned || is_new || is_loading)
         };
+        // Those that are being released for no particular worker have the first claim to the room.
+        let all = state.all::<Partition>();
+        let untargeted = all
+            .filter(|(_, other)| other.state == PartitionState::Releasing && other.target.is_none())
+            .count() as u64;
         let is_ready = standbys_of(state, id)
             .iter()
             .any(|it| it.is_ready && Some(&it.worker) == partition.target.as_ref());
         self.options.get(&id.network).is_some_and(|it| it.standbys > 0 && !is_ready)
             || state.all_in::<Partition>(&id.network).any(is_unsettled)
-            || !self.has_taker(state, id, partition)
+            || self.spare_slots(state, id, partition) <= untargeted
     }
 
     fn is_late(&self, wait: Wait, bound_ms: u64, now_ms: u64) -> bool {

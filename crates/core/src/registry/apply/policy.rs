@@ -14,7 +14,7 @@ use crate::{
     base::{
         id::SessionId,
         key::{Key, PartitionId},
-        level::{WITH_BREAKERS, WITH_REPLICAS},
+        level::{WITH_BREAKERS, WITH_REPLICAS, WITH_ROOM},
         name::Name,
     },
     dataflow::{apply::definition, definition::ownership::ownership_options},
@@ -466,9 +466,11 @@ fn release_to(
     if is_protected(draft.state(), partition) {
         // Only an operator's `resume` ends the wait of a drain without naming a worker.
         target = target.or_else(|| draft.room().first_fit(id));
-        let Some(next) = target.as_ref().filter(|next| draft.room().fits(id, next)) else {
+        if !target.as_ref().is_some_and(|next| draft.room().fits(id, next)) {
             return false;
-        };
+        }
+    }
+    if let Some(next) = target.as_ref().filter(|_| draft.state().level() >= WITH_ROOM) {
         draft.room().reserve(id, next);
     }
     request_release(draft, &Key::partition(id), &owner.worker, target.as_ref())

@@ -86,6 +86,14 @@ pub fn successors(
     let mut draft = Draft::new(view, BalancePolicy::of(state.settings()));
     count_begun_moves(&mut draft, state);
     let mut room = Room::of(state).with_untargeted();
+    // The others leave in any case, so they take their room first.
+    for id in partitions.iter().filter(|id| !needs_room(id)) {
+        match state.partition(id).and_then(|partition| partition.target.as_ref()) {
+            Some(target) => room.reserve(id, target),
+            None => _ = room.reserve_anywhere(id),
+        }
+    }
+
     let mut choose = |id: &PartitionId| {
         let partition = view.partition(id)?;
         let names = if needs_room(id) {
