@@ -136,7 +136,7 @@ Examples:
 const DEFAULT_EXAMPLES: &str = "\
 The full file is for the first of three coordinators on one machine. The minimal one is for three
 machines, and is the same on each: replace the seeds with their addresses. It uses TLS, with the
-files that `quorate certificate init --coordinators` creates.
+files that `quorate certificate init --coordinators HOST,...` creates.
 
 Examples:
   quorate config default --minimal > node.toml
