@@ -47,14 +47,15 @@ impl Dataset {
     pub(crate) fn restore(self, release: Release) -> Result<Member> {
         let mut member = self.prepare()?;
         store::unpack(&release.path(&self.backup()), &member.folder().join(BACKUP))?;
-        member.succeed(&format!(
+        let restored = member.succeed(&format!(
             "snapshot restore {BACKUP} --config {CONFIG} --data-dir {DATA} --lease-wait 0s"
         ))?;
+        let revision = restored.json()?[0]["revision"].clone();
         member.start()?;
 
         let stored = release.read(&self.list())?;
         let (kept, _) = stored.split_once("$ status").context("the list has a status")?;
-        answers::compare(&member, kept).context(release.commit)?;
+        answers::compare(&member, &with_snapshots_at(kept, &revision)).context(release.commit)?;
         Ok(member)
     }
 
@@ -90,4 +91,20 @@ impl Dataset {
     fn list(self) -> String {
         format!("{}.txt", self.0)
     }
+}
+
+/// Moves the snapshots of a list to the revision at which a restored cluster continues. Their records keep their revisions.
+fn with_snapshots_at(list: &str, revision: &serde_json::Value) -> String {
+    let mut moved = String::new();
+    for line in list.lines() {
+        match serde_json::from_str::<serde_json::Value>(line) {
+            Ok(mut event) if event["type"] == "snapshot" || event["type"] == "snapshot_end" => {
+                event["revision"] = revision.clone();
+                moved += &event.to_string();
+            }
+            _ => moved += line,
+        }
+        moved.push('\n');
+    }
+    moved
 }
