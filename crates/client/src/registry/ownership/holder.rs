@@ -398,7 +398,8 @@ impl Holder {
         if error.reason() == Some(Reason::AlreadyExists) {
             let limit = options.ttl * PREVIOUS_RUN_TTLS;
             let waited = self.name_taken_since.get_or_insert_with(Instant::now).elapsed();
-            if waited >= limit {
+            // A stop does not outwait its own successor.
+            if waited >= limit || self.lifecycle.is_stopping() {
                 return Err(error);
             } else if self.log.is_due() {
                 log::warn!(%worker, gives_up_in = ?limit - waited, "the name is taken, by a crashed run or by another process; waiting for its session to expire");
