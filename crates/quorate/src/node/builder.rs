@@ -44,6 +44,14 @@ enum Listen {
     Socket(std::net::TcpListener),
 }
 
+impl Listen {
+    /// Whether other copies can know this address in advance. They cannot know a free port on loopback.
+    fn may_be_a_seed(&self) -> bool {
+        let Self::Address(address) = self else { return true };
+        !address.parse::<SocketAddr>().is_ok_and(|at| at.ip().is_loopback() && at.port() == 0)
+    }
+}
+
 impl NodeBuilder {
     pub(super) fn new(name: &str, data_dir: PathBuf) -> Self {
         Self {
@@ -61,7 +69,8 @@ impl NodeBuilder {
     }
 
     /// Sets the `host:port` on which the node listens for other members. The default is
-    /// `127.0.0.1:7201`. A node that sets it also needs [`NodeBuilder::seeds`] or [`NodeBuilder::alone`].
+    /// `127.0.0.1:7201`. A node that sets it also needs [`NodeBuilder::seeds`] or [`NodeBuilder::alone`],
+    /// unless it is a loopback address with port 0, as in a test.
     ///
     /// If any of the node's addresses is not a loopback address, it needs [`NodeBuilder::tls`] or
     /// [`NodeBuilder::plain`].
@@ -223,7 +232,7 @@ impl NodeBuilder {
         server.set_data_dir(&data_dir).map_err(invalid)?;
         match (self.is_alone, has_seeds(&server)) {
             (true, true) => return Err(refused("call either seeds or alone, not both")),
-            (false, false) if self.peer.is_some() => {
+            (false, false) if self.peer.as_ref().is_some_and(Listen::may_be_a_seed) => {
                 return Err(refused(
                     "the node has a listen address but no seeds, so each copy would be a cluster of its \
                      own: call seeds with the addresses of the first copies, or alone if there is only one",

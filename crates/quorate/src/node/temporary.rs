@@ -33,8 +33,7 @@ impl Node {
     /// Fails with [`Error::Start`].
     pub async fn temporary() -> Result<Self, Error> {
         let dir = TemporaryDir::create()?;
-        let mut node =
-            Self::builder("temporary", &dir.0).listen("127.0.0.1:0").alone().start().await?;
+        let mut node = Self::builder("temporary", &dir.0).listen("127.0.0.1:0").start().await?;
         node.temporary = Some(dir);
         Ok(node)
     }

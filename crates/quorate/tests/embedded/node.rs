@@ -118,13 +118,15 @@ async fn refusal(builder: NodeBuilder) -> String {
 #[tokio::test]
 async fn a_node_with_a_listen_address_needs_seeds_or_alone() {
     let rig = Rig::new(1);
-    let builder = || Node::builder("shop", rig.dir(0)).listen("127.0.0.1:0");
+    let builder = || Node::builder("shop", rig.dir(0)).listen(rig.peer(0));
     for forgetful in [builder(), builder().seeds(Vec::<String>::new())] {
         let said = refusal(forgetful).await;
         assert!(said.contains("seeds") && said.contains("alone"), "{said}");
     }
     assert!(refusal(rig.builder(0).alone()).await.contains("not both"));
     assert!(!rig.dir(0).exists());
+
+    builder().alone().start().await.unwrap().shutdown().await;
 }
 
 #[tokio::test]
