@@ -165,7 +165,7 @@ async fn a_restored_cluster_refuses_old_tokens_sessions_and_epochs() {
     restart_all(&mut cluster).await;
 
     let clients = connect(cluster.node(3)).await;
-    assert_eq!(clients.get("kept", None).await.unwrap(), (Some("value".into()), last));
+    assert_eq!(clients.get("kept", None).await.unwrap(), (Some("value".into()), restored.revision));
     assert_eq!(clients.get("later", None).await.unwrap().0, None);
     assert!(clients.get("lock", None).await.unwrap().0.is_some(), "its holder may still act");
     let resume = WatchSpec { start: Start::Resume(token), ..WatchSpec::default() };
