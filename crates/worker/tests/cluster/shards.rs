@@ -80,7 +80,7 @@ async fn resharding_keeps_counts_and_key_order_while_a_worker_dies() {
 #[ignore = "slow"]
 async fn callers_and_dead_letters_use_the_logical_name() {
     let rig = Rig::start().await;
-    rig.apply("dead_letter_overflow = 'drop'", &["count shards = 3", "sink shards = 2"]).await;
+    rig.apply("", &["count shards = 3", "sink shards = 2"]).await;
     let (caller, mut sent) = (rig.caller("count").await, Vec::new());
     rig.set_down(true);
     for number in 0..100 {
@@ -88,7 +88,7 @@ async fn callers_and_dead_letters_use_the_logical_name() {
         sent.push(caller.send(key, number.to_string()).await.unwrap());
     }
     rig.reaches("state/count/", 100).await;
-    rig.apply("", &["count shards = 2", "sink shards = 3"]).await;
+    rig.apply("dead_letter_overflow = 'drop'", &["count shards = 2", "sink shards = 3"]).await;
     rig.set_down(false);
     for sending in sent {
         sending.finished().await.unwrap();
