@@ -107,7 +107,15 @@ pub const LEVELS: &[(Level, &str)] = &[
          state; lost state is recorded; a session opens together with its first write; a follower's request for a read index \
          counts toward the quorum; a failover leaves an event; a drained worker can keep the partitions that fit nowhere else",
     ),
-    (Level(13), "a change of processes gives a partition a new epoch also while it has no owner"),
+    (
+        Level(13),
+        "a change of processes gives a partition a new epoch also while it has no owner; a partition leaves a healthy owner \
+         only for a worker that has room; a session can be protected from other clients, and names the file lock that proves \
+         its holder's death; the grant of a raw request lasts until its holder lets go; the deletion of a range spares held \
+         locks and existing networks; a put can keep its entry's deadline and session; creating a pool never changes one; \
+         all clusters have the same defaults; rejections name fencing tokens; a network stores the choice to drop failed \
+         messages",
+    ),
 ];
 
 /// From this level, workers declare their components and placement checks them.
