@@ -100,7 +100,7 @@ fn a_worker_with_a_token_has_the_names_that_its_role_allows() {
     let config = secured.cluster.members()[0]["config"].as_str().unwrap();
     let restored = ["snapshot", "restore", &backup, "--config", config, "--data-dir", &file("new")];
     let told = secured.run(&restored);
-    assert!(told.text(0).contains("kept with their roles and tokens: 2 accounts"), "{told:?}");
+    assert!(told.text(0).contains("account batch: roles batch; tokens default"), "{told:?}");
     secured.stop();
 }
 

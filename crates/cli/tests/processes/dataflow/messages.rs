@@ -43,16 +43,17 @@ fn top_shows(chain: &Chain, text: &str) {
 
 #[test]
 #[ignore = "slow"]
-fn batch_commands_keep_keys_or_say_that_they_do_not() {
+fn batch_commands_keep_keys_or_fail_their_messages() {
     let chain = Chain::start(&["drops", "line", "group", "tally"], &format!("{BATCHES}{TALLY}"));
     let _worker = chain.worker();
     chain
         .0
         .run_with(&["network", "send", "n", "line", "--keyed"], b"a\t1\nb\t2\na\t3\nb\t4\na\t5\n")
         .text(0);
-    chain.0.run_with(&["network", "send", "n", "drops", "--keyed"], b"a\t6\n").text(0);
-    assert_eq!(["tally/a", "tally/b", "tally/"].map(|key| state(&chain, key)), ["15", "244", "6"]);
-    top_shows(&chain, "! drops: the outputs of this batch command lose the keys");
+    let dropped = chain.0.run_with(&["network", "send", "n", "drops", "--keyed"], b"a\t6\n");
+    assert!(dropped.code == Some(1) && dropped.stderr.contains("batch.keys"), "{dropped:?}");
+    assert_eq!(["tally/a", "tally/b"].map(|key| state(&chain, key)), ["15", "244"]);
+    chain.0.run(&["kv", "get", "networks/n/state/tally/"]).fails(3, &["no key"]);
 }
 
 #[test]

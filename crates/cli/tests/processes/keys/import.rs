@@ -70,7 +70,7 @@ fn reserved_keys(cluster: &Cluster) {
     assert_eq!(cluster.run(&["kv", "export", "networks/"]).text(0), file);
 
     for slip in ["networks/live/state/k", "--prefix=networks/live/state/"] {
-        cluster.run(&["kv", "delete", slip]).fails(1, &["network live is using", "network reset"]);
+        cluster.run(&["kv", "delete", slip]).fails(1, &["network live is using", "--with-state"]);
     }
     // So that the deletion takes several steps.
     cluster.run(&["settings", "set", "transaction_reads_max", "4"]).text(0);

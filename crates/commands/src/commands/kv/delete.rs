@@ -19,8 +19,8 @@ use crate::{
     progress,
 };
 
-const WAYS_OUT: &str = "`quorate session evict` breaks a lock safely, and `quorate network reset` or \
-     `quorate network delete --with-state` deletes a network's state";
+const WAYS_OUT: &str = "`quorate session evict ID` breaks a lock safely, and \
+     `quorate network delete NAME --with-state` deletes a network with its state";
 
 #[derive(Serialize)]
 struct DeleteRow {

@@ -60,7 +60,8 @@ async fn create(context: &Context, name: &Name, settings: &PoolChange) -> Result
     let created = client.pool(name.as_str()).create(settings).await;
     let created = created.map_err(|error| match error.reason() {
         Some(Reason::AlreadyExists) => {
-            let hint = "`quorate pool list` shows them, and `quorate pool set` changes them";
+            let hint =
+                "`quorate pool list` shows them; to change them, see `quorate pool set --help`";
             explain(&error, &context.global.endpoints).hint(hint).into()
         }
         _ => context.explain(&error),
