@@ -3,8 +3,8 @@
 //! Invariant: a path that only a shell would understand is expanded or refused. It never names a folder `~` or `${HOME}`.
 
 use std::{
-    env, fmt,
-    path::{Path, PathBuf},
+    env, fmt, io,
+    path::{self, Path, PathBuf},
 };
 
 /// Reads the paths of one file.
@@ -25,6 +25,19 @@ pub enum PathError {
     HomeOfUser,
     /// It begins with `~`, and the home directory is unknown.
     NoHome,
+}
+
+/// Returns the directory of a configuration file. It is empty for a pipe or an inherited descriptor, which have none.
+///
+/// Does not follow a symbolic link to the file: the target's directory may change with each deploy.
+///
+/// # Errors
+/// Fails if the working directory is needed and unknown.
+pub fn directory_of(file: &Path) -> io::Result<PathBuf> {
+    let file = path::absolute(file)?;
+    let is_descriptor = ["/dev/stdin", "/dev/fd", "/proc"].iter().any(|dir| file.starts_with(dir));
+    let directory = file.parent().filter(|_| file.is_file() && !is_descriptor);
+    Ok(directory.map(Path::to_owned).unwrap_or_default())
 }
 
 impl PathReader {

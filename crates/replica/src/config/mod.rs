@@ -214,7 +214,7 @@ impl Config {
         }
 
         let written = config.node.data_dir.clone();
-        let directory = paths::directory_of(path)
+        let directory = quorate_platform::path::directory_of(path)
             .map_err(|source| ConfigError::Read { path: path.to_owned(), source })?;
         paths::resolve(&mut config, &PathReader::new(directory), &overridden)?;
         config.validate()?;

@@ -3,10 +3,7 @@
 //! A relative path in a file starts at that file's directory, so a coordinator finds its data from any working
 //! directory. One from a flag or a variable starts at the working directory, as a shell's user expects.
 
-use std::{
-    io,
-    path::{self, Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 
 use quorate_platform::path::PathReader;
 use quorate_storage::internal::holds_member;
@@ -14,16 +11,6 @@ use quorate_storage::internal::holds_member;
 use super::{Config, ConfigError, Problem};
 
 pub(super) const DATA_DIR: &str = "node.data_dir";
-
-/// Returns the directory of a configuration file. It is empty for a pipe or an inherited descriptor, which have none.
-///
-/// Does not follow a symbolic link to the file: the target's directory may change with each deploy.
-pub(super) fn directory_of(file: &Path) -> io::Result<PathBuf> {
-    let file = path::absolute(file)?;
-    let is_descriptor = ["/dev/stdin", "/dev/fd", "/proc"].iter().any(|dir| file.starts_with(dir));
-    let directory = file.parent().filter(|_| file.is_file() && !is_descriptor);
-    Ok(directory.map(Path::to_owned).unwrap_or_default())
-}
 
 /// Resolves every path of `config`. `overridden` lists the fields whose values are not from the file.
 pub(super) fn resolve(

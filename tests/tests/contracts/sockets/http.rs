@@ -35,6 +35,9 @@ async fn metrics_count_calls_watches_and_storage_activity() {
     let cluster = start_cluster(3).await;
     let clients = connect(cluster.node(1)).await;
     let mut stream = clients.watch(Default::default()).await.unwrap();
+    // A linearizable read, so that the coordinator has applied the founding settings.
+    clients.revision().await;
+    let records_before = metric(cluster.node(1), "quorate_records").await;
     let mut last = quorate_core::Revision(0);
     for number in 0..10 {
         last = clients.put("k", &number.to_string()).await.unwrap();
@@ -51,8 +54,8 @@ async fn metrics_count_calls_watches_and_storage_activity() {
     assert_eq!(metric(node, timed).await, 11.0);
     assert_eq!(metric(node, "quorate_watchers").await, 1.0);
     assert_eq!(metric(node, "quorate_watch_changes_sent_total").await, 10.0);
-    assert_eq!(metric(node, "quorate_revision").await, 10.0);
-    assert_eq!(metric(node, "quorate_records").await, 1.0);
+    assert_eq!(metric(node, "quorate_revision").await, last.get() as f64);
+    assert_eq!(metric(node, "quorate_records").await, records_before + 1.0);
     assert_eq!(metric(node, "quorate_proposals_pending").await, 0.0);
     assert_eq!(metric(node, "quorate_in_contact").await, 1.0);
     assert!(metric(node, "quorate_storage_barrier_seconds_count").await >= 10.0);

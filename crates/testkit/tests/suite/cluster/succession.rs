@@ -180,13 +180,14 @@ async fn a_leader_with_a_busy_disk_slows_large_writes_and_stays() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_whose_followers_have_hung_disks_stays_and_reports_the_stall() {
+async fn a_leader_whose_followers_have_hung_disks_stays_ready_and_renews_sessions() {
     let (cluster, leader, others) = led(12).await;
     others.iter().for_each(|id| cluster.slow_disk(*id, 20 * SECOND).unwrap());
     let coordinator = cluster.coordinator(leader).unwrap();
     let written = coordinator.propose(put("key", "hung"), Instant::now() + 10 * SECOND).await;
     assert!(written.is_err(), "{written:?}");
-    assert!(cluster.members().all(|id| !is_serving(cluster.coordinator(id).unwrap())));
+    assert!(others.iter().all(|id| !is_serving(cluster.coordinator(*id).unwrap())));
+    assert!(is_serving(coordinator), "it is the only way to renew sessions");
     assert_eq!(coordinator.keep_alive(Vec::new()).await, Ok(Vec::new()));
     cluster.mend_disks();
     cluster.converge(60 * SECOND).await.unwrap();
