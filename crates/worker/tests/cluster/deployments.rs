@@ -161,7 +161,10 @@ struct Frozen {
 impl Frozen {
     /// The caller's 50 messages are counted, and wait for the sink.
     async fn with_backlog(stages: &[&str]) -> (Rig, Self) {
-        let rig = Rig::start().await;
+        let mut rig = Rig::without_workers().await;
+        // All of them may fail, and a full queue would hold up the drain.
+        rig.cluster.limits.failed_messages_max = 100;
+        rig.worker("w1");
         rig.set_down(true);
         rig.apply("", stages).await;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
