@@ -60,6 +60,18 @@ impl Electorate {
         }
     }
 
+    /// Waits until all have the settings that a new cluster begins with, so that no test sees them arrive.
+    pub(super) async fn founded(self, within: Duration) -> Result<(), TestClusterError> {
+        let give_up = Instant::now() + within;
+        while self.standing.iter().any(|member| member.view().state.revision().get() == 0) {
+            if Instant::now() >= give_up {
+                return Err(TestClusterError::NoLeader { within, members: self.describe() });
+            }
+            sleep(LOOK_EVERY).await;
+        }
+        Ok(())
+    }
+
     /// The leader of the highest term, when a majority follows it.
     fn elected(&self) -> Option<(&Coordinator, Term)> {
         let terms = self.standing.iter().map(|it| (it, it.status()));

@@ -144,6 +144,7 @@ impl TestCluster {
         }
         cluster.start_stopped().await?;
         cluster.leader().await?;
+        cluster.side.run(cluster.electorate().founded(DEADLINE)).await?;
         Ok(cluster)
     }
 
