@@ -84,11 +84,8 @@ impl Stream {
         loop {
             self.ticks.take()?;
             let Some(Lease { id, session, .. }) = &self.lease else {
-                let first = timeout(TIMEOUT, receive(&mut self.requests)).await;
-                self.start(
-                    first.map_err(|_| Status::invalid_argument("the first message is missing"))?,
-                )
-                .await?;
+                let first = self.first_message().await?;
+                self.start(first).await?;
                 continue;
             };
             let (id, session) = (id.clone(), *session);
@@ -105,6 +102,16 @@ impl Stream {
                 () = sleep_until(self.explain_at), if Instant::now() < self.explain_at => {}
             }
         }
+    }
+
+    /// Fails with the cause if the message is refused, such as for its size.
+    async fn first_message(&mut self) -> Result<v1::AcquireRequest, Status> {
+        if let Some(requests) = &mut self.requests
+            && let Ok(Some(first)) = timeout(TIMEOUT, requests.next()).await
+        {
+            return first;
+        }
+        Err(Status::invalid_argument("the first message is missing"))
     }
 
     async fn start(&mut self, first: v1::AcquireRequest) -> Result<(), Status> {

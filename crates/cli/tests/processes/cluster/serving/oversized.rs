@@ -138,7 +138,8 @@ fn every_list_and_map_filled_to_the_size_limit_is_refused_within_512_mib() {
         let sent = Instant::now();
         let status = member.grpc(&target.grpc_path, message);
         longest = longest.max((sent.elapsed(), name.clone()));
-        if status.as_ref().map(Status::code) != Some(Code::InvalidArgument) {
+        let cause = if target.is_etcd { "request is too large" } else { "too many items" };
+        if !status.as_ref().is_some_and(|status| status.message().contains(cause)) {
             unexpected.push(format!("{name}: {status:?}"));
         }
 
