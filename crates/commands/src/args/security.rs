@@ -134,7 +134,7 @@ Writes ca.pem, which every coordinator, worker and client needs, and ca.key, whi
 certificates. Keep ca.key away from coordinators and clients.
 
 With --coordinators, it writes all the files that `quorate config default --minimal` needs. The
-profile admin.toml uses port 7101 of those hosts, unless you give --endpoints.
+profile admin.toml uses port 7101 of those hosts, unless --endpoints names other ports.
 
 Examples:
   quorate certificate init

@@ -58,10 +58,17 @@ pub(super) fn run(context: &Context, command: CertificateCommand) -> Result<()> 
             if coordinators.is_empty() {
                 return Ok(());
             }
-            let endpoints = match context.global.has_default_endpoints() {
-                true => coordinators.iter().map(|host| client_endpoint(host)).collect(),
-                false => context.global.endpoints.clone(),
+            // Endpoints on other hosts are another cluster's, left in a variable or a profile.
+            let is_theirs = |endpoint: &String| {
+                let host = endpoint.rsplit_once(':').map(|(host, _)| host.trim_matches(['[', ']']));
+                coordinators.iter().any(|it| Some(it.as_str()) == host)
             };
+            let given = &context.global.endpoints;
+            let endpoints =
+                match !context.global.has_default_endpoints() && given.iter().all(is_theirs) {
+                    true => given.clone(),
+                    false => coordinators.iter().map(|host| client_endpoint(host)).collect(),
+                };
             write_profile(context, &place.dir, ADMIN, &endpoints)
         }
         CertificateCommand::Member(args) => serving(context, "member", args),

@@ -15,9 +15,9 @@ use quorate_core::{
 };
 use serde::Serialize;
 
-use super::{Context, wildcard};
+use super::{Context, kv::delete::refuse_reserved, wildcard};
 use crate::{
-    args::KvTxn,
+    args::{KvTxn, Selection},
     failure::Failure,
     output::{records::EntryRow, text},
     txn,
@@ -52,6 +52,7 @@ pub(super) async fn run(context: &Context, args: KvTxn) -> Result<()> {
             .hint("`quorate kv txn --help` describes the format of the lines")
     })?;
     check_prefixes(context, &transaction).await?;
+    check_deletions(context, &transaction).await?;
     let has_else = !transaction.failure.is_empty();
     let builder = match args.ttl {
         Some(ttl) => expiring(&context.client()?, transaction, ttl),
@@ -82,6 +83,25 @@ async fn check_prefixes(context: &Context, transaction: &Transaction) -> Result<
     for range in ranges {
         if let KeyRange::Prefix(_, prefix) = range {
             wildcard::check_prefix(context, prefix).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Refuses what `kv delete` refuses.
+async fn check_deletions(context: &Context, transaction: &Transaction) -> Result<()> {
+    for operation in transaction.success.iter().chain(&transaction.failure) {
+        let selection = match operation {
+            Operation::Delete { range: KeyRange::Single(key), .. } => {
+                str::from_utf8(&key.bytes).map(Selection::Key)
+            }
+            Operation::Delete { range: KeyRange::Prefix(_, prefix), .. } => {
+                str::from_utf8(prefix).map(Selection::Prefix)
+            }
+            _ => continue,
+        };
+        if let Ok(selection) = selection {
+            refuse_reserved(context, selection).await?;
         }
     }
     Ok(())

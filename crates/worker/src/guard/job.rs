@@ -55,7 +55,7 @@ pub(super) struct Job {
     leader: Pid,
     grace: Duration,
     daemons: Daemons,
-    /// How many descendants outside its process group were stopped because the command had ended normally.
+    /// How many descendants were stopped because the command had ended normally.
     pub(super) stopped_daemons: usize,
     /// The last stop signal. SIGKILL is final.
     stop: Option<Signal>,
@@ -158,7 +158,7 @@ impl Job {
             };
             extract_subtrees(&mut rest, Descendant::is_guard);
             if is_normal {
-                self.stopped_daemons = rest.iter().filter(|it| !self.is_in_group(it)).count();
+                self.stopped_daemons = rest.len();
             }
             let unasked = rest.iter().filter(|it| !self.was_asked(it, how));
             unasked.for_each(|it| send(kill_process, it.pid, Signal::TERM));

@@ -37,7 +37,7 @@ pub struct Ended {
     pub how: How,
     /// Whether the deadline caused a SIGTERM or SIGKILL.
     pub ran_out: bool,
-    /// How many descendants outside its process group were stopped because it had ended normally.
+    /// How many descendants were stopped because it had ended normally.
     pub stopped_daemons: usize,
 }
 

@@ -87,6 +87,7 @@ fn dead_letters_survive_a_failed_retry_and_a_rename() {
     chain.0.run(&[&apply[..], &["--force"]].concat()).text(0);
     assert!(chain.0.run(&retry).stderr.contains("--to NEW"));
     chain.0.run(&[&retry[..], &["--process", "tally", "--to", "sum"]].concat()).text(0);
+    chain.0.run(&[&retry[..], &["--process", "smu"]].concat()).fails(3, &["has no process smu"]);
     assert_eq!(state(&chain, "sum/"), "123456");
     assert!(chain.0.json(&["network", "failed", "n"]).is_empty());
 }

@@ -83,7 +83,8 @@ fn a_broken_lock_stops_the_whole_group(cluster: &Cluster) {
     for slip in ["--all", "--prefix=lock/d/", &key] {
         cluster.run(&["kv", "delete", slip]).fails(1, &[&key, "session evict"]);
     }
-    cluster.run(&["kv", "txn", &format!("then delete {key}")]).text(0);
+    cluster.run(&["kv", "txn", &format!("then delete {key}")]).fails(1, &["session evict"]);
+    cluster.run(&["session", "evict", key.split('/').nth(2).unwrap()]).text(0);
     assert_eq!(running.ended().code(), Some(6));
     assert_eq!(running.line(), None, "nobody holds its output any more");
 }

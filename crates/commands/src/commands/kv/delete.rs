@@ -92,7 +92,10 @@ async fn delete_in_steps(context: &Context, range: &KeyRange) -> Result<DeleteRo
 }
 
 /// Refuses what the cluster would not spare, because locks and workers delete their own keys that way.
-async fn refuse_reserved(context: &Context, selection: Selection<'_>) -> Result<()> {
+pub(in crate::commands) async fn refuse_reserved(
+    context: &Context,
+    selection: Selection<'_>,
+) -> Result<()> {
     let (Selection::Key(named) | Selection::Prefix(named)) = selection else { return Ok(()) };
     let read = async |key: Key| {
         let found = context.client()?.get(key).await;

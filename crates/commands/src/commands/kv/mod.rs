@@ -1,6 +1,6 @@
 //! `kv`: reads and writes the key-value store.
 
-mod delete;
+pub(super) mod delete;
 mod export;
 mod import;
 mod scan;

@@ -166,8 +166,8 @@ impl Leased<'_> {
     fn report_daemons(&self, guard: &Guard, ended: Ended) {
         if ended.stopped_daemons > 0 {
             note(&format!(
-                "stopped {} that the command left running; wait for background jobs, or pass --keep-daemons",
-                text::count(ended.stopped_daemons as u64, "detached process"),
+                "stopped {} that the command left running; wait for background jobs, or start a daemon with setsid and pass --keep-daemons",
+                text::count(ended.stopped_daemons as u64, "background process"),
             ));
         }
         let survivors = survivors_of(guard);

@@ -13,6 +13,7 @@ use super::retry::{self, IN_FLIGHT_MAX};
 use crate::{
     args::NetworkFailed,
     commands::Context,
+    failure::Failure,
     output::{
         self,
         Column::{self, Left, Prose},
@@ -64,6 +65,14 @@ pub(in crate::commands) async fn failed(context: &Context, args: NetworkFailed) 
     let (client, explain) = (context.client()?, |error| context.explain(&error));
     client.get_network(&network).await.map_err(explain)?;
     let letters = DeadLetter::list(&client, &network, process.as_ref()).await.map_err(explain)?;
+    // A process that has left the network may still have dead letters.
+    if let Some(process) = process.as_ref().filter(|_| letters.is_empty()) {
+        let spec = client.get_definition(&network).await.map_err(explain)?.value.spec;
+        if !spec.processes.iter().any(|it| logical_name(&it.id) == *process) {
+            let message = format!("network {network} has no process {process}");
+            return Err(Failure::not_found(message).into());
+        }
+    }
     let overflows = Overflow::list(&client, &network).await.map_err(explain)?;
     for overflow in
         overflows.iter().filter(|it| process.as_ref().is_none_or(|one| *one == it.process))

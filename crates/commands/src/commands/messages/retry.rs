@@ -85,6 +85,11 @@ pub(super) async fn retry(
         let count = text::count(excerpts.len() as u64, "message");
         output::note(&format!("warning: {count} cannot be retried: only an excerpt is stored"));
     }
+    for process in &blocked {
+        output::note(&format!(
+            "note: process {process} was stuck; if its queue was full, the failed messages that waited enter it now, so run this again"
+        ));
+    }
     let mut line = format!("{} sent again", text::count(row.messages, "message"));
     if row.failed_again > 0 {
         line += &format!("; {} failed again and stay in the dead-letter queue", row.failed_again);
