@@ -85,6 +85,24 @@ fn a_forced_drain_releases_everything_and_a_later_cordon_brings_nothing_back() {
 }
 
 #[test]
+fn a_force_or_a_stop_after_a_drain_waits_for_no_warm_up_if_there_is_no_successor() {
+    let endings: [fn(&mut World); 2] = [
+        |world| drop(world.apply(Command::DrainWorker { name: name("w0"), drain: true })),
+        |world| world.announce_stop(&name("w0"), None),
+    ];
+    for end in endings {
+        let mut world = super::policies::fleet(1, 4, |options| options.warm_up_ms = Some(600_000));
+        assert!(world.drain(&name("w0")));
+        world.run(5_000);
+        assert_eq!(world.owned_by("w0").len(), 4);
+
+        end(&mut world);
+        world.run(1_000);
+        assert_eq!(world.owned_by("w0"), []);
+    }
+}
+
+#[test]
 fn a_drained_worker_takes_a_partition_back_if_its_target_is_drained_during_the_save() {
     let mut world = fleet(2, 8, 8);
     world.agent("w0").saves_ms = 2_000;

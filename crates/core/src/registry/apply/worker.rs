@@ -21,7 +21,10 @@ use crate::{
     dataflow::throughput::Throughput,
     keys::apply::validate::ADDRESS_BYTES_MAX,
     registry::{
-        policy::{Cordon, WorkerName, has_announced_stop, is_cordoned, is_served, needs_gate},
+        policy::{
+            Cordon, WorkerName, has_announced_stop, is_cordoned, is_served, keeps_serving,
+            needs_gate,
+        },
         unsettled::owned_by,
     },
     sessions::apply::{eviction::is_evicted, exactly_once::expired, session},
@@ -98,9 +101,7 @@ pub(crate) fn drain(draft: &mut Draft<'_>, name: &Name, drain: bool) -> Result<R
     let session = live_session(draft, name)?;
     let was_waiting = draft.remember(&session, |record| record.serves_while_drained = false);
     if drain && was_waiting && draft.state().level() >= WITH_ROOM {
-        // Its partitions are queued already, and no longer wait for room.
-        let queued = owned_by(draft.state(), name).count();
-        return Ok(Reply::Changed { changed: u32::try_from(queued).unwrap_or(u32::MAX) });
+        return Ok(Reply::Changed { changed: release_all(draft, name, Patience::Gate) });
     }
     if drain {
         return Ok(Reply::Changed { changed: begin_drain(draft, name, Patience::Gate) });
@@ -168,8 +169,13 @@ pub(crate) fn stop(
         return Err(expired(session));
     }
 
+    let patience = if warms_up { Patience::WarmUps } else { Patience::Standbys };
     if worker.state == WorkerState::Draining {
         skip_gate(draft, name);
+        // Its partitions may wait for the warm-up of a successor that does not exist.
+        if draft.state().level() >= WITH_ROOM && keeps_serving(draft.state(), &worker) {
+            release_all(draft, name, patience);
+        }
         if draft
             .remember_since(WITH_HEARTBEATS, &session, |record| record.stops_while_drained = true)
         {
@@ -179,7 +185,7 @@ pub(crate) fn stop(
     }
 
     draft.remember(&session, |record| record.is_stopping = true);
-    begin_drain(draft, name, if warms_up { Patience::WarmUps } else { Patience::Standbys });
+    begin_drain(draft, name, patience);
     Ok(Reply::Changed { changed: 1 })
 }
 
@@ -214,9 +220,11 @@ pub(crate) fn skip_gate(draft: &mut Draft<'_>, name: &Name) {
 /// Drains a live worker, unless it drains already. Counts the partitions that are to move.
 pub(crate) fn begin_drain(draft: &mut Draft<'_>, name: &Name, patience: Patience) -> u32 {
     let is_new = set_state(draft, name, WorkerState::Draining);
-    if !is_new {
-        return 0;
-    }
+    if is_new { release_all(draft, name, patience) } else { 0 }
+}
+
+/// Requests or queues the release of a drained worker's partitions, whether or not others have room. Counts them.
+fn release_all(draft: &mut Draft<'_>, name: &Name, patience: Patience) -> u32 {
     let Some(session) = worker(draft, name).and_then(|worker| worker.session) else { return 0 };
 
     let mut successors = Successors::default();
