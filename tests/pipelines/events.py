@@ -174,6 +174,8 @@ def _run_old_code(pipeline: Pipeline) -> None:
     job = cluster.spawn(name, [cluster.programs.python, "-m", "programs.deploy", "old.toml"], who)
     log = pipeline.directory / f"{name}.log"
     pipeline.require("the job to apply its network", lambda: job.poll() is not None or "registered" in log.read_text())
+    if job.poll() is not None:
+        raise RunError("crash", f"{name} exited with {job.returncode}")
     job.terminate()
     job.wait()
 

@@ -16,4 +16,4 @@ def unused(_: quorate.Message) -> None:
     """A worker without components would take any partition."""
 
 
-quorate.run(FileNetwork("pipeline1"), unused)
+quorate.run(FileNetwork("pipeline1"), unused, plain=True)  # its certificate is a client's, and it gets no messages
