@@ -300,6 +300,7 @@ impl World {
                 }
                 Notice::GiveBack(it, error) => {
                     run.held.remove(it.id());
+                    self.oracle.note_failure(it.id(), self.now_ms);
                     self.oracle.gave_back(
                         it.id(),
                         (worker, session),
@@ -313,7 +314,7 @@ impl World {
                     }
                     if matches!(report, Report::SaveFailed(..)) {
                         self.oracle.unsaved.insert(id.clone());
-                        self.oracle.save_failed_ms = self.now_ms;
+                        self.oracle.note_failure(&id, self.now_ms);
                     }
                     reports.push((id, report));
                 }

@@ -23,7 +23,7 @@ use quorate_core::{
     fixtures::name,
     internal::{
         is_evicted,
-        policy::{NETWORK_VALUE, PolicyCommand, network_label, of_partitions},
+        policy::{NETWORK_VALUE, PartitionFacts, PolicyCommand, network_label, of_partitions},
         timing::MEMORY_MS,
     },
     registry::plan::Basis,
@@ -193,7 +193,15 @@ impl Story {
                 events.take(9).collect::<Vec<_>>()
             );
         }
-        let remembered: Vec<_> = of_partitions(&world.state).map(|(id, _)| id).collect();
+        // The epoch that a returned owner may continue from belongs to its grant, and ends with that.
+        let remembered: Vec<_> = of_partitions(&world.state)
+            .filter(|&(_, facts)| {
+                let mut rest = facts.clone();
+                rest.previous_epoch = None;
+                rest != PartitionFacts::default()
+            })
+            .map(|(id, _)| id)
+            .collect();
         assert!(
             remembered.iter().all(|id| self.pins.contains_key(id)),
             "{remembered:?} are still remembered"

@@ -17,7 +17,7 @@ use quorate_core::{
     fixtures,
     internal::{
         is_evicted, owned_by,
-        policy::{PolicyCommand, is_served, serves},
+        policy::{PolicyCommand, is_served, of_partitions, serves},
         replicas::{of_partition, standbys_of},
         status,
     },
@@ -77,8 +77,9 @@ pub(super) struct Oracle {
     given_back: BTreeMap<PartitionId, Name>,
     /// The partitions that their present owners have failed to save.
     pub(super) unsaved: BTreeSet<PartitionId>,
-    /// When a save last failed.
-    pub(super) save_failed_ms: u64,
+    /// The partitions whose saves or loads have failed since the last 30 s without a failure, and when the last one did.
+    failing: BTreeSet<PartitionId>,
+    failed_ms: u64,
     /// The sessions that have announced a stop.
     stopping: BTreeSet<SessionId>,
     /// By network: the number of its workers just before each recent exit.
@@ -234,6 +235,15 @@ impl Oracle {
         }
     }
 
+    /// Notes that a save or a load has failed.
+    pub(super) fn note_failure(&mut self, id: &PartitionId, now_ms: u64) {
+        if now_ms >= self.failed_ms + 30_000 {
+            self.failing.clear();
+        }
+        self.failing.insert(id.clone());
+        self.failed_ms = now_ms;
+    }
+
     /// Checks that the registry says what the workers do.
     pub(super) fn check_statuses(&mut self, state: &State, agents: &Agents) {
         let now = (state.revision(), self.loads);
@@ -267,8 +277,17 @@ impl Oracle {
     pub(super) fn check_bounds(&mut self, state: &State, agents: &Agents, now_ms: u64) {
         let mut described = None;
         // A move may wait for an earlier one, but not at an empty gate.
-        // After several failed saves, it pauses for 8 s between two probes.
-        let is_probing = self.unsaved.len() > 1 && now_ms < self.save_failed_ms + 8_000;
+        // For 30 s after saves or loads of several partitions have failed, it pauses for 8 s after each failed probe.
+        let probe_failed_ms = || {
+            let handoffs = of_partitions(state).filter_map(|(_, facts)| facts.handoff.as_ref());
+            handoffs
+                .filter(|it| it.has_failed)
+                .filter_map(|it| it.ended_ms)
+                .fold(self.failed_ms, u64::max)
+        };
+        let is_probing = self.failing.len() > 1
+            && now_ms < self.failed_ms + 30_000
+            && now_ms < probe_failed_ms() + 8_000;
         let is_gate_in_use = !self.taken.is_empty() || is_probing;
         self.taken.retain(|id| !is_served(state, id));
         for (id, wait) in self.waiting.clone() {
