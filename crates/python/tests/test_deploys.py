@@ -136,6 +136,8 @@ def test_rolling_deploys_with_kills_equal_the_serial_run(quorate_cluster, client
     assert cli("--output", "json", "network", "failed", "shop") == ""
     print(f"{feeder.count} orders, {sum(map(len, shipped.values()))} shipped: equal to the serial run, no dead letters")
 
+    # Otherwise the rollback would strand the state, and be refused.
+    cli("network", "rename", "shop", "stock", "keeper")
     programs.python(JOB, "1", "back", QUORATE_ROLLBACK="1").says("registered")
     eventually("the rollback", lambda: "audit" in cli("network", "get", "shop"))
     client.delete_network("shop")

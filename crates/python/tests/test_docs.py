@@ -120,7 +120,7 @@ def tenant():
 def with_names_of_shop(text):
     text = re.sub(r"\b(greeting|(orders|parcels|stock|cart|expired)/)", r"shop/\1", text)
     text = re.sub(r'\b((report|carts|sweep)"|words["/ ])', r"shop-\1", text)
-    return text.replace(".connect(split, count)", '.connect(split, count), name="shop-1"')
+    return text.replace(".connect(split, count)", '.connect(split, count), name="shop-1", plain=True')
 
 
 def test_the_page_works_for_a_tenant(tenant, tmp_path):

@@ -232,7 +232,8 @@ def refuse(message):
     refused.release()
     raise quorate.Refuse("no")
 
-threading.Thread(target=quorate.run, args=[quorate.Network("flood").connect(numbers, refuse)], daemon=True).start()
+network = quorate.Network("flood", dead_letter_overflow="drop").connect(numbers, refuse)
+threading.Thread(target=quorate.run, args=[network], daemon=True).start()
 for _ in range(1200):
     refused.acquire()
 may_log.set()
