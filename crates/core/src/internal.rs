@@ -39,7 +39,9 @@ pub use crate::{
     },
     keys::{
         apply::validate::LABEL_BYTES_MAX,
-        reserved::{ELECTIONS, LOCKS, NETWORKS, network_key, usage_prefix},
+        reserved::{
+            ELECTIONS, LOCKS, NETWORKS, network_key, network_of_key, session_of_place, usage_prefix,
+        },
     },
     registry::{
         policy::timing,
@@ -47,6 +49,7 @@ pub use crate::{
     },
     sessions::{
         apply::eviction::{Eviction, is_evicted},
+        protection::{close_or_evict, protected},
         requests::accounts::AccountUsage,
     },
     store::{rewind::rewound, size::process as process_bytes},
@@ -86,8 +89,8 @@ pub mod status {
 pub mod lease {
     pub use crate::allocations::grant::{
         ALLOWANCE_MS, Acquire, DEFAULT_TENANT, JOB_FIELD_BYTES_MAX, PoolCommand, USES_MAX, Units,
-        Use, covers, is_lease, removed_units, status_of, tenant_of, union, unit_variables,
-        units_of, waits_for_grant,
+        Use, awaits_holder, command_variables, covers, is_lease, removed_units, status_of,
+        tenant_of, union, units_of, waits_for_grant,
     };
 }
 
@@ -127,10 +130,13 @@ pub mod restore {
         leases::{
             Lease, UNKNOWN_TTL_MS, Waits, has_bound_keys, holders_ttl_ms, restored_with_keys,
         },
+        numbers::{
+            BLIND_RAISE, RestoreNumbers, SwitchNumbers, unused_revision, wait_for_epoch,
+            with_raised_revision,
+        },
         switch::{LastSwitch, awaited_ttl_ms, founding_identity},
         writes::{LastWrite, last_write},
     };
-    pub use crate::keys::etcd::beyond_raised_revision;
 }
 
 /// Sessions that open together with their first write.
@@ -195,13 +201,21 @@ pub mod policy {
     }
 }
 
+/// The check whether another worker has room for a partition.
+pub mod room {
+    pub use crate::{
+        base::level::WITH_ROOM,
+        registry::room::{Room, is_protected, safe_cordon, without_room},
+    };
+}
+
 /// The entries through which a running network is changed.
 pub mod deployment {
     pub use crate::dataflow::deployment::{
         AWAITED_CALLER, DRAIN, DRAINED, Deployment, Found, PendingDefinition, STOP, below,
         callers_prefix, confirmations_prefix, counted_up_to, deploy_prefix, find, has_fired,
-        journal_key, lock_key, orders_prefix, paths_key, pause_key, pending_key, source_id,
-        two_numbers,
+        has_offset, journal_key, lock_key, orders_prefix, paths_key, pause_key, pending_key,
+        source_id, two_numbers,
     };
 }
 
@@ -210,6 +224,6 @@ pub mod etcd {
     pub use crate::keys::etcd::{
         Compare, EtcdCommand, EtcdReply, Fault, KeyValue, Op, Operand, Relation, Selection,
         SortField, Txn, imported, is_compacted, key_value, lease_id, leases, oldest_start,
-        oldest_start_in, read, session_of_lease, with_raised_revision,
+        oldest_start_in, read, session_of_lease,
     };
 }

@@ -12,13 +12,16 @@ use futures::{FutureExt as _, StreamExt as _, stream};
 use quorate_control::{activity::Panics, coordinator::Coordinator};
 use quorate_grpc::{
     http::{self, Shown},
-    metrics::{CertificateCollector, Metrics, StateCollector, StorageCollector, TokenCollector},
+    metrics::{
+        CertificateCollector, HasShedding as _, Metrics, StateCollector, StorageCollector,
+        TokenCollector,
+    },
     rpc::response_memory::ResponseMemory,
     service::{
         Context, OwnServices, WaitsFor,
         call::{
-            call_slots::CallSlots,
             connection_limit::{self, Budgets},
+            decoding::Decoding,
         },
         cluster::startup::{Served, Startup},
         forming_routes,
@@ -204,7 +207,8 @@ impl Servers {
             .accept_http1(self.etcd.is_some())
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .initial_stream_window_size(window)
-            .max_concurrent_streams(CallSlots::streams(self.config.limits.connection_streams_max))
+            // Every announced stream is served: a proxy fills a connection to this limit before it opens another.
+            .max_concurrent_streams(self.config.limits.connection_streams_max)
             .http2_max_pending_accept_reset_streams(Some(CANCELLED_MAX))
             .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL));
         let (startup, tasks) = (self.startup.clone(), self.service_tasks.clone());
@@ -260,7 +264,9 @@ impl Servers {
             &stop,
             supervising,
         )));
+        let memory_bytes = self.config.node.memory_bytes;
         let context = Context {
+            decoding: Decoding::new(&self.config.limits, memory_bytes, self.metrics.shedding()),
             coordinator: coordinator.clone(),
             config: self.config.clone(),
             metrics: self.metrics.clone(),

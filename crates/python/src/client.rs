@@ -188,6 +188,11 @@ impl Client {
         transaction.commit(py, builder, self.face)
     }
 
+    /// Like `transaction`, but its puts keep the deadlines and sessions of their entries.
+    fn update(&self, py: Python<'_>, transaction: Transaction<'_>) -> PyResult<Py<PyAny>> {
+        transaction.commit(py, self.client.checked()?.transaction().keep_lifetimes(), self.face)
+    }
+
     /// Watches entries for changes, optionally starting with a snapshot.
     fn watch(
         &self,
@@ -278,10 +283,17 @@ impl Client {
         self.face.run(py, StatefulShards::serve(set, address, options, self.face)?)
     }
 
-    fn cordon(&self, py: Python<'_>, worker: &str, cordon: bool) -> PyResult<Py<PyAny>> {
+    fn cordon(
+        &self,
+        py: Python<'_>,
+        worker: &str,
+        cordon: bool,
+        force: bool,
+    ) -> PyResult<Py<PyAny>> {
         let (client, worker) = (self.client.checked()?, name(worker)?);
         let call =
             if cordon { client.cordon_worker(&worker) } else { client.uncordon_worker(&worker) };
+        let call = if force { call.force() } else { call };
         self.face.run(py, async move { Ok(call.await?.value) })
     }
 
@@ -344,6 +356,13 @@ impl Client {
         let read = AppliedNetwork::read(text, is_path);
         let read = read.map_err(|trouble| trouble.into_exception(py))?;
         self.face.run(py, deploy::apply(self.client.clone(), name(of)?, read, force))
+    }
+
+    /// Fails if the file at `path` describes a network that is unrelated to the existing one.
+    fn check_namesake(&self, py: Python<'_>, of: &str, path: &str) -> PyResult<Py<PyAny>> {
+        let read = AppliedNetwork::read(path, true);
+        let read = read.map_err(|trouble| trouble.into_exception(py))?;
+        self.face.run(py, deploy::check_namesake(self.client.clone(), name(of)?, read))
     }
 
     /// Applies a network unless this version was applied before. Used by `quorate.run`.

@@ -10,6 +10,7 @@
 //! let node = Node::builder("shop", "/var/lib/shop")
 //!     .listen("10.0.0.7:7201")
 //!     .seeds(["10.0.0.7:7201", "10.0.0.8:7201", "10.0.0.9:7201"])
+//!     .tls("ca.pem", "coordinator.pem", "coordinator.key", ["coordinator"])
 //!     .start()
 //!     .await?;
 //! let carts = node.client().shards("carts", 64).serve_at("10.0.0.7:8080").await?;
@@ -124,9 +125,11 @@ pub mod internal {
     pub use crate::{
         handle::{from_raw, on_current_runtime, with_probe},
         host::Probe,
+        mirror::LiveMirror,
         shards::external::{OwnerMap, PartitionOwner, counts, enroll, shard_number},
-        shards::router::route_holding,
-        shards::shard::{guard_of, lease_ends, loaded_in},
+        shards::refusal::{Refusal, is_lasting_rejection},
+        shards::router::{guard_holding, route_holding},
+        shards::shard::{guard_of, lease_ends, loaded_in, task_released},
         shards::stateful::{paced_by, state_of},
     };
 }

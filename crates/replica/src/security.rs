@@ -17,7 +17,7 @@ use quorate_platform::{log, task};
 use quorate_storage::Published;
 use quorate_tls::{
     Acceptor, Certificate, Connector, Mode, TlsError,
-    internal::{Holder, Members, Naming},
+    internal::{ClientCertificates, Holder, Members, Naming},
 };
 use tokio::time::sleep;
 
@@ -32,9 +32,6 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 #[derive(Debug, Clone, Default)]
 pub struct Security {
     secured: Option<Arc<Secured>>,
-    /// Whether other machines can connect without TLS, although plain mode was not chosen
-    /// explicitly.
-    is_exposed: bool,
     /// The section that this was opened from.
     section: Arc<config::Security>,
 }
@@ -44,6 +41,7 @@ struct Secured {
     mode: Mode,
     members: Members,
     auth_policy: AuthPolicy,
+    clients: ClientCertificates,
 }
 
 /// The configured authentication policy for client connections.
@@ -111,15 +109,10 @@ impl Security {
     /// # Errors
     /// Fails if the credentials are unreadable or invalid.
     pub fn open(server: &Config) -> Result<Self, TlsError> {
-        let (config, listen) = (&server.security, &server.listen);
+        let config = &server.security;
         let section = Arc::new(config.clone());
         let Some((members, warnings)) = open_certificates(server)? else {
-            let beyond = [listen.client, listen.peer].iter().any(|it| !it.ip().is_loopback());
-            return Ok(Self {
-                secured: None,
-                is_exposed: beyond && config.mode.is_none(),
-                section,
-            });
+            return Ok(Self { secured: None, section });
         };
         for warning in warnings {
             log::warn!("{warning}");
@@ -133,8 +126,12 @@ impl Security {
             ..AuthPolicy::open()
         };
         Ok(Self {
-            secured: Some(Arc::new(Secured { mode, members, auth_policy })),
-            is_exposed: false,
+            secured: Some(Arc::new(Secured {
+                mode,
+                members,
+                auth_policy,
+                clients: ClientCertificates::default(),
+            })),
             section,
         })
     }
@@ -157,6 +154,11 @@ impl Security {
         self.secured.as_ref().map(|it| it.auth_policy.token_uses.clone()).unwrap_or_default()
     }
 
+    /// Returns the certificates with which clients and workers connect.
+    pub fn client_certificates(&self) -> ClientCertificates {
+        self.secured.as_ref().map(|it| it.clients.clone()).unwrap_or_default()
+    }
+
     /// Returns the calls that keep being denied. Accounts need TLS.
     pub fn denials(&self) -> Arc<Denials> {
         self.secured.as_ref().map(|it| it.auth_policy.denials.clone()).unwrap_or_default()
@@ -169,15 +171,6 @@ impl Security {
         }
     }
 
-    /// Returns a warning if other machines have unauthenticated full access by default.
-    pub fn exposure(&self) -> Option<&'static str> {
-        self.is_exposed.then_some(
-            "anyone who can reach this coordinator can read and change everything without \
-             authentication: set security.mode to tls (docs/operations/security.md), or to plain if only \
-             trusted machines can reach it",
-        )
-    }
-
     /// Returns the acceptor and policy for clients and probes. A client certificate is optional,
     /// since a token can replace it.
     ///
@@ -186,7 +179,7 @@ impl Security {
     pub fn of_clients(&self) -> Result<(Acceptor, AuthPolicy), TlsError> {
         let Some(it) = &self.secured else { return Ok((Acceptor::plain(), AuthPolicy::open())) };
         let acceptor = Acceptor::of_anybody(it.mode, it.members.certificates().clone())?;
-        Ok((acceptor, it.auth_policy.clone()))
+        Ok((acceptor.recording(it.clients.clone()), it.auth_policy.clone()))
     }
 
     /// Returns the acceptor for other coordinators.

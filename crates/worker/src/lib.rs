@@ -44,6 +44,7 @@ use quorate_platform::backoff;
 pub mod internal {
     pub use crate::{
         components::hosted,
+        directory::replaced_by,
         failed::{DeadLetter, Overflow},
         files::read_lines,
         guard::{
@@ -52,7 +53,7 @@ pub mod internal {
         },
         problems::{ReportedProblem, reported_lag, reported_problems},
         process::{Hosting, start_failure},
-        source::{Lag, Rewind},
+        source::{Lag, OffsetCheck, Rewind},
         suspension::Journal,
     };
 }

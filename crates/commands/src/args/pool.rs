@@ -13,7 +13,7 @@ use super::{Follow, values};
 /// What to do with pools.
 #[derive(Debug, Subcommand)]
 pub(crate) enum PoolCommand {
-    /// Create a resource pool, or replace its capacity, tenants and policy
+    /// Create a resource pool; fails if it exists with other settings
     Create(PoolCreate),
     /// Change some settings of a pool, and leave the others as they are
     Set(PoolSet),
@@ -31,7 +31,7 @@ pub(crate) enum PoolCommand {
     },
 }
 
-/// Creates or replaces a pool.
+/// Creates a pool.
 #[derive(Debug, Args)]
 #[command(
     after_help = CREATE_EXAMPLES,
@@ -118,6 +118,9 @@ pub(crate) struct PoolRun {
     /// it fits now. Within a guarantee, even such a request starts a preemption [default: no limit]
     #[arg(long, value_name = "DURATION", value_parser = values::wait)]
     pub(crate) wait: Option<Duration>,
+    /// If the command ends normally, leave the processes that it has detached running, without the allocation
+    #[arg(long)]
+    pub(crate) keep_daemons: bool,
     /// Command to run, with its arguments
     #[arg(value_name = "COMMAND", last = true, required = true)]
     pub(crate) command: Vec<OsString>,
@@ -252,8 +255,11 @@ pub(crate) enum AllocationCommand {
         /// Allocation, such as batch/17
         #[arg(value_name = "ID", value_parser = allocation)]
         id: AllocationId,
-        /// Release the allocation only if it was granted in this epoch [default: its current epoch]
-        #[arg(long, value_name = "EPOCH", value_parser = epoch)]
+        /// Release the allocation only if its grant has this fencing token; required for a granted raw request
+        #[arg(long, value_name = "TOKEN")]
+        token: Option<i64>,
+        /// The same, with the epoch that JSON output has
+        #[arg(long, value_name = "EPOCH", value_parser = epoch, conflicts_with = "token")]
         epoch: Option<Epoch>,
     },
 }
@@ -330,8 +336,9 @@ fn session(text: &str) -> Result<SessionId, String> {
 }
 
 fn epoch(text: &str) -> Result<Epoch, String> {
-    Epoch::parse(text)
-        .ok_or_else(|| "expected an epoch as shown by `allocation list`, such as 0.18".to_owned())
+    Epoch::parse(text).ok_or_else(|| {
+        "expected an epoch such as 0.18; for a fencing token, use --token".to_owned()
+    })
 }
 
 const CREATE_EXAMPLES: &str = "\
@@ -364,8 +371,9 @@ allocation when the command ends. A request that can never be granted fails imme
 
 If the allocation is revoked, the command and all its descendants get SIGTERM, and SIGKILL at the
 end of the pool's grace period. Nobody else is granted its resources until they have all exited.
-Signals, an unreachable cluster and the death of this process act as under the command `lock`. In a
-pool with an idle timeout, a job is idle while none of its processes consumes CPU time.
+Signals, an unreachable cluster, the death of this process and processes that the command leaves
+running are handled as under the command `lock`. In a pool with an idle timeout, a job is idle while
+none of its processes consumes CPU time.
 
 Exit code: that of the command (128 + N if signal N ended it); 1 if nothing was granted; 2 if the
 command cannot be started; 3 if the pool or tenant is unknown; 6 if the allocation was revoked or
@@ -374,6 +382,7 @@ cancelled.
 
 Environment variables of the command:
   QUORATE_UNITS_GPU      the granted units of the resource gpu, such as 0,1, if the pool names them
+  CUDA_VISIBLE_DEVICES   the same, so that CUDA programs see only these GPUs
   QUORATE_GRANT_TOKEN    fencing token: an integer above that of every earlier holder of its resources
   QUORATE_GRANT_EPOCH    the same as a pair, such as 0.12, which does not compare as a number
   QUORATE_GRANT_ID       id of the allocation
@@ -402,7 +411,8 @@ Examples:
 const REQUEST_EXAMPLES: &str = "\
 The allocation waits until the whole amount can be granted. The command returns before that:
 `quorate allocation list --watch` shows when it is granted. The allocation ends with its session
-or partition. To wait for an allocation and use it, see `pool run`.
+or partition. If it is revoked, release it within the pool's grace period, or its session is evicted.
+To wait for an allocation and use it, see `pool run`.
 
 Examples:
   quorate allocation request batch --tenant reports --amount cpu=2,memory=4GiB --session 0.17
@@ -411,11 +421,12 @@ Examples:
 const RELEASE_EXAMPLES: &str = "\
 Allocations that a network requires for its partitions (`pool` in its policy) cannot be released
 here: change the network instead. An allocation in use, such as that of `pool run`, is revoked. It
-ends when its client has stopped.
+ends when its client has stopped. A granted raw request (`allocation request`) is freed immediately,
+so its holder must have stopped, and you must name its --token.
 
 Examples:
   quorate allocation release batch/17
-  quorate allocation release batch/17 --epoch 0.18";
+  quorate allocation release batch/17 --token 18";
 
 #[cfg(test)]
 mod tests {

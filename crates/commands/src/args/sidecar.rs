@@ -42,9 +42,10 @@ pub(crate) struct Sidecar {
     /// Timeout for the program's `started`
     #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = values::duration)]
     pub(crate) start_timeout: Duration,
-    /// Timeout for the program's `released`, and for its exit
-    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = values::duration)]
-    pub(crate) handoff_timeout: Duration,
+    /// Timeout for the program's `released`, and for its exit [default: 10s, but a save may take as long as the program answers
+    /// pings]
+    #[arg(long, value_name = "DURATION", value_parser = values::duration)]
+    pub(crate) handoff_timeout: Option<Duration>,
     /// Timeout for the program's `serving`, after which the partition is given back [default: none]
     #[arg(long, value_name = "DURATION", value_parser = values::duration)]
     pub(crate) load_timeout: Option<Duration>,
@@ -68,6 +69,13 @@ pub(crate) struct Sidecar {
     pub(crate) logging: Logging,
 }
 
+impl Sidecar {
+    /// Returns the timeout of each step of a handoff. It limits a save only if the user has set it.
+    pub(crate) fn step_timeout(&self) -> Duration {
+        self.handoff_timeout.unwrap_or(Duration::from_secs(10))
+    }
+}
+
 const EXAMPLES: &str = r#"The program reads one JSON object per line on standard input, replies on standard output, and logs
 to standard error. It must flush each reply. By the "type" of the line:
 
@@ -77,7 +85,7 @@ to standard error. It must flush each reply. By the "type" of the line:
              if it has "standby", keep following the "owner", and repeat that field in replies
   cancelled  discard what you prepared
   gained     serve the partition, and fence writes to other systems with its "token"
-  leaving    finish and save, then reply {"type":"released","partition":"carts/7","epoch":"0.74"}
+  leaving    finish and save, then reply {"type":"released","partition":"carts/7","token":74}
   lost       stop immediately, then reply as to leaving
   overdue    the save takes too long: reply to its leaving now, with failed
   suspended  stop acting immediately, keep your state, and reply {"type":"suspended"}
@@ -90,16 +98,16 @@ to standard error. It must flush each reply. By the "type" of the line:
 
 With "reports":true in started, it replies to each gained with serving or failed. With "links":true,
 it gets dial and hang_up. With "keeps_state":true, it gets overdue, suspended and resumed, and keeps
-its state through slow saves and outages of the cluster. It may also send:
+its state through outages of the cluster. It may also send:
 
-  {"type":"serving","partition":"carts/7","epoch":"0.74"}
-  {"type":"failed","partition":"carts/7","epoch":"0.74","error":"disk full"}
+  {"type":"serving","partition":"carts/7","token":74}
+  {"type":"failed","partition":"carts/7","token":74,"error":"disk full"}
   {"type":"unready","partition":"carts/7","standby":"0.90"}
-  {"type":"unready","partition":"carts/7","epoch":"0.74","worker":"carts.b"}
+  {"type":"unready","partition":"carts/7","token":74,"worker":"carts.b"}
   {"type":"load","partition":"carts/7","load":0.8}
-  {"type":"link","to":"w2","epoch":"0.81","up":false,"error":"connection refused"}
-  {"type":"get","id":1,"partition":"carts/7","epoch":"0.74","key":"k"}
-  {"type":"transaction","id":2,"partition":"carts/7","epoch":"0.74","success":[...]}
+  {"type":"link","to":"w2","token":81,"up":false,"error":"connection refused"}
+  {"type":"get","id":1,"partition":"carts/7","token":74,"key":"k"}
+  {"type":"transaction","id":2,"partition":"carts/7","token":74,"success":[...]}
 
 A program that does not reply in time is killed before its partitions are granted to another, even
 if the sidecar hangs or is killed. Ctrl-C and SIGTERM hand the partitions off; a second one kills.

@@ -15,11 +15,11 @@ use quorate_core::{
 };
 use serde::Serialize;
 
-use super::{Context, wildcard};
+use super::{Context, kv::delete::refuse_reserved, wildcard};
 use crate::{
-    args::KvTxn,
+    args::{KvTxn, Selection},
     failure::Failure,
-    output::{note, records::EntryRow, text},
+    output::{records::EntryRow, text},
     txn,
 };
 
@@ -47,16 +47,12 @@ enum ResultRow {
 pub(super) async fn run(context: &Context, args: KvTxn) -> Result<()> {
     let source = read(&args)?;
     let source_lines = source.iter().flat_map(|text| text.lines());
-    if let Some((line, word)) = txn::misquoted(source_lines.clone()) {
-        note(&format!(
-            "warning: line {line}: the quotes are part of {word}; only straight double quotes enclose text"
-        ));
-    }
     let transaction = txn::parse(source_lines).map_err(|error| {
         Failure::usage(format!("line {}: {}", error.line, error.message))
             .hint("`quorate kv txn --help` describes the format of the lines")
     })?;
-    check_prefixes(&transaction);
+    check_prefixes(context, &transaction).await?;
+    check_deletions(context, &transaction).await?;
     let has_else = !transaction.failure.is_empty();
     let builder = match args.ttl {
         Some(ttl) => expiring(&context.client()?, transaction, ttl),
@@ -76,17 +72,39 @@ pub(super) async fn run(context: &Context, args: KvTxn) -> Result<()> {
     .into())
 }
 
-fn check_prefixes(transaction: &Transaction) {
+async fn check_prefixes(context: &Context, transaction: &Transaction) -> Result<()> {
     let operations = transaction.success.iter().chain(&transaction.failure);
     let ranges = operations.filter_map(|operation| match operation {
         Operation::Get { range, .. } | Operation::Delete { range, .. } => Some(range),
         Operation::Put { .. } => None,
     });
-    for range in transaction.preconditions.iter().map(|it| &it.target).chain(ranges) {
+    let ranges: Vec<_> =
+        transaction.preconditions.iter().map(|it| &it.target).chain(ranges).collect();
+    for range in ranges {
         if let KeyRange::Prefix(_, prefix) = range {
-            wildcard::check_prefix(prefix);
+            wildcard::check_prefix(context, prefix).await?;
         }
     }
+    Ok(())
+}
+
+/// Refuses what `kv delete` refuses.
+async fn check_deletions(context: &Context, transaction: &Transaction) -> Result<()> {
+    for operation in transaction.success.iter().chain(&transaction.failure) {
+        let selection = match operation {
+            Operation::Delete { range: KeyRange::Single(key), .. } => {
+                str::from_utf8(&key.bytes).map(Selection::Key)
+            }
+            Operation::Delete { range: KeyRange::Prefix(_, prefix), .. } => {
+                str::from_utf8(prefix).map(Selection::Prefix)
+            }
+            _ => continue,
+        };
+        if let Ok(selection) = selection {
+            refuse_reserved(context, selection).await?;
+        }
+    }
+    Ok(())
 }
 
 /// Gives a TTL to every put of a parsed transaction.

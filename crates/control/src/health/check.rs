@@ -109,7 +109,7 @@ impl Finding {
 pub enum Recovery {
     /// No action.
     None,
-    /// Drain this worker.
+    /// Drain this worker. It keeps each partition until another worker has room for it.
     DrainWorker(Name),
     /// Call [`HealthCheck::recover`].
     Custom,
@@ -207,6 +207,7 @@ impl Checks {
     #[doc(hidden)]
     pub fn with_server(self, security: &Security, serves_etcd: bool) -> Self {
         let checks = self.with(builtin::ConnectionSecurity(security.clone()));
+        let checks = checks.with(builtin::CertificateExpiring(security.client_certificates()));
         let checks = checks.with(builtin::AccessDenied(security.denials()));
         if serves_etcd { checks.with(builtin::HistoryShort::default()) } else { checks }
     }

@@ -127,9 +127,10 @@ impl Command {
         use Right::{Admin, Write};
         let one = |right, key| (vec![Need::of(right, key)], vec![]);
         match self {
-            Self::Transaction(transaction) | Self::Expiry(ExpiryCommand::Write(transaction, _)) => {
-                (transaction.needs(), transaction.sessions())
-            }
+            Self::Transaction(transaction)
+            | Self::Expiry(
+                ExpiryCommand::Write(transaction, _) | ExpiryCommand::Update(transaction, _),
+            ) => (transaction.needs(), transaction.sessions()),
             Self::ApplyNetwork(command)
             | Self::ReshapeNetwork(ReshapeNetwork { network: command, described: _ }) => {
                 (command.needs(), vec![])
@@ -146,10 +147,10 @@ impl Command {
                 (of.collect(), vec![*session])
             }
             Self::ReleasePartition { id, epoch: _ } => one(Write, Key::partition(id)),
-            Self::OpenSession { ttl_ms: _, label: _ } | Self::OpenSessionOnce { .. } => {
-                (vec![], vec![])
-            }
-            Self::CloseSession { id } => (vec![], vec![*id]),
+            Self::OpenSession { ttl_ms: _, label: _ }
+            | Self::OpenSessionOnce { .. }
+            | Self::OpenProtectedSession { .. } => (vec![], vec![]),
+            Self::CloseSession { id } | Self::Evict(Eviction::Closed(id)) => (vec![], vec![*id]),
             Self::RegisterWorker(command) => {
                 (vec![Need::of(Write, Key::worker(&command.name))], vec![command.session])
             }
@@ -220,9 +221,10 @@ impl Holder {
 impl PolicyCommand {
     fn needs(&self) -> Needs {
         match self {
-            Self::Cordon(name) | Self::Uncordon(name) | Self::DrainServing(name) => {
-                (vec![Need::of(Right::Write, Key::worker(name))], vec![])
-            }
+            Self::Cordon(name)
+            | Self::CordonServing(name)
+            | Self::Uncordon(name)
+            | Self::DrainServing(name) => (vec![Need::of(Right::Write, Key::worker(name))], vec![]),
             Self::Pin(ids, _) | Self::Unpin(ids) | Self::Resume(ids) => {
                 (ids.iter().map(|id| Need::of(Right::Admin, Key::partition(id))).collect(), vec![])
             }
@@ -232,7 +234,9 @@ impl PolicyCommand {
             Self::Resize(set, _) | Self::Configure(set, _) => {
                 (vec![Need::of(Right::Admin, Key::network(set))], vec![])
             }
-            Self::Declare(session, _) | Self::Crashed(session) => (vec![], vec![*session]),
+            Self::Declare(session, _) | Self::Crashed(session) | Self::Died(session, _) => {
+                (vec![], vec![*session])
+            }
             Self::Report(session, reports) => {
                 let needs =
                     reports.iter().map(|(id, _)| Need::of(Right::Write, Key::partition(id)));

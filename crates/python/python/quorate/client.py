@@ -116,7 +116,8 @@ class Client:
         return deleted > 0
 
     async def delete_prefix(self, prefix: Text) -> int:
-        """Deletes all entries whose keys begin so, at once, and gives how many there were."""
+        """Deletes all entries whose keys begin so, at once, and gives how many there were. It spares the keys of
+        held locks and of existing networks."""
         deleted: int = await self.native.delete(prefix, True)
         return deleted
 
@@ -163,7 +164,7 @@ class Client:
 
     async def update(self, key: Text, change: Callable[[bytes | None], Text | None], *, ttl: float | None = None) -> int:
         """Changes an entry by compare-and-swap, and gives the revision. After a conflict it backs off and calls `change`
-        again. None deletes the entry. `ttl` is as in `put`.
+        again. None deletes the entry. The entry keeps its session, and its deadline unless `ttl` gives a new one.
 
         >>> for _ in range(3):
         ...     revision = await client.update("visits", lambda value: str(int(value or 0) + 1))
@@ -176,7 +177,7 @@ class Client:
             value = change(found.value if found else None)
             condition = Condition.modified(key, found.modified) if found else Condition.absent(key)
             step = Step.delete(key) if value is None else Step.put(key, value, ttl=ttl)
-            done = await self.transaction([condition], [step])
+            done: TransactionResult = await self.native.update(([condition], [step], []))
             if done.succeeded:
                 return done.revision
             # Not the global generator, which programs may seed alike.
@@ -261,12 +262,13 @@ class Client:
         idle_timeout: float | None = None,
         if_absent: bool = False,
     ) -> None:
-        """Creates or replaces a pool. A resource has an amount, or a list of units: `{"memory": "64GiB", "gpu": [0, 1]}`.
+        """Creates a pool. A resource has an amount, or a list of units: `{"memory": "64GiB", "gpu": [0, 1]}`.
 
         The times are in seconds, and default to 30, 30 and never. With 0, the last two mean never, but leases
         are always protected from starvation.
 
-        With `if_absent`, an existing pool stays as it is, so a program that runs at every start keeps an operator's changes.
+        An existing pool stays as it is. If its settings differ, `Rejected` is raised with the reason `ALREADY_EXISTS`. A program
+        that runs at every start passes `if_absent`, which accepts an operator's changes.
         """
         times = {"grace": grace, "starving_after": starving_after, "idle_timeout": idle_timeout}
         settings = change(capacity, tenants or {}, (), **times)
@@ -317,6 +319,7 @@ class Client:
         address: str,
         ttl: float = 10.0,
         handoff_timeout: float = 10.0,
+        force_stop_after: float | None = None,
         identity: str | None = None,
         capacity: int | None = None,
         zone: str | None = None,
@@ -328,7 +331,9 @@ class Client:
         """Within the `with`, owns a share of a set of `count` shards, 1 to 4,096. The first copy creates it.
 
         Routers elsewhere get `address`, which must be unique to this process. Other copies take over `ttl` seconds after this
-        one dies, is cut off, or blocks its asyncio loop. A shard that moves waits up to `handoff_timeout` for its requests.
+        one dies, is cut off, or blocks its asyncio loop. A shard that moves waits up to `handoff_timeout` for its requests, and
+        stays if they take longer. A stop waits for requests and saves, and only after `force_stop_after` seconds gives up those
+        that then miss the handoff timeout.
 
         `identity` names this copy across restarts, in place of its address. `capacity` is the most shards that it can own.
         The next three are options of the whole set, in seconds: how long shards wait for a copy that restarts, how long a move
@@ -338,7 +343,9 @@ class Client:
         """
         copy = {"identity": identity, "capacity": capacity, "zone": zone, "resizable": resizable}
         policies = {"restart_grace": restart_grace, "warm_up": warm_up, "release_deadline": release_deadline}
-        return Shards(self.native, name, count, address, ttl, handoff_timeout, **copy, **policies)
+        return Shards(
+            self.native, name, count, address, ttl, handoff_timeout, force_stop_after=force_stop_after, **copy, **policies
+        )
 
     async def create_shard_set(
         self,
@@ -401,13 +408,16 @@ class Client:
         """
         await self.native.shard_sets().delete(name, force)
 
-    async def cordon(self, worker: str) -> None:
-        """Drains a worker now and whenever it registers. It need not exist."""
-        await self.native.cordon(worker, True)
+    async def cordon(self, worker: str, *, force: bool = False) -> None:
+        """Drains a worker now and whenever it registers. It need not exist.
+
+        The worker keeps serving each partition until another worker has room for it. With `force`, it releases them all.
+        """
+        await self.native.cordon(worker, True, force)
 
     async def uncordon(self, worker: str) -> None:
         """Ends a cordon and its drain."""
-        await self.native.cordon(worker, False)
+        await self.native.cordon(worker, False, False)
 
     async def pin(self, *partitions: str, worker: str | None = None) -> None:
         """Keeps partitions, such as `"carts/7"`, on `worker` or else on their owners. They still fail over."""
@@ -461,12 +471,18 @@ class Client:
 
         If the change affects messages in flight, it waits for as long as they keep finishing. If they stall, it logs why and
         returns with `is_pending`; the cluster goes on waiting. `force` does not wait for them, and state may count them twice.
+
+        Unless `force` is set, raises `Rejected` if the change would strand saved state or a source's offset, or if a file
+        without a `name` would replace an unrelated network.
         """
         if isinstance(network, Network):
             name, text, is_path = name or network.name, network.to_toml(), False
         else:
             text, is_path = os.fspath(network), True
-            name = name or pathlib.Path(text).stem
+            if not name:
+                name = pathlib.Path(text).stem
+                if not force:
+                    await self.native.check_namesake(name, text)
         applied: AppliedNetwork = await self.native.apply_network(name, text, is_path, force)
         return applied
 

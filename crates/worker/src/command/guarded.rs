@@ -91,16 +91,18 @@ impl GuardedCommand {
         let groups = groups.map_err(|error| {
             Failure::retry(format!("its control group cannot be made: {error}"))
         })?;
-        let mut guard = Guard::start(Guarded {
+        let guarded = Guarded {
             binary: None,
             command: &command,
             environment: &environment,
             groups: &groups.unwrap_or_default(),
             until: until(context),
             grace: Pace::of(context.session_ttl).grace.min(STOP_GRACE),
+            daemons: crate::guard::Daemons::Stop,
             stdin: reader.as_fd(),
             stdout: Stdio::piped(),
-        })?;
+        };
+        let mut guard = Guard::start_without(guarded, &context.secret_variables)?;
         let stdout = guard.stdout().ok_or_else(|| Failure::retry("its output cannot be read"))?;
         let stdout = stdout.into_owned_fd()?;
         // A command that prints while it stops must not die of a broken pipe.
@@ -138,7 +140,7 @@ impl GuardedCommand {
             };
             self.exit =
                 Some(exit.unwrap_or_else(|_| Err(Failure::retry("the worker is stopping"))));
-            // A daemon that left the process group may hold the pipe open: read only what is in it now.
+            // A process that the supervisor cannot find may hold the pipe open: read only what is in it now.
             let pipe = self.stdout.input();
             pipe.set_limit(pipe.get_ref().available()?);
         }

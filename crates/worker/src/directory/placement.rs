@@ -16,7 +16,7 @@ use quorate_core::{
 };
 use serde_json::Value;
 
-use super::{Directory, Feed, NetworkView, PORT};
+use super::{Directory, NetworkView, PORT};
 use crate::{
     components::{Component, Components},
     flow::{ProcessName, RoutingRules, Share, Wiring},
@@ -41,10 +41,10 @@ pub(crate) struct Placement {
     /// ids. Resharding the process or its senders does not change it.
     pub(crate) role: Arc<str>,
     pub(crate) downstream: Downstream,
-    /// Whether a full dead-letter queue applies backpressure.
-    pub(crate) blocks_on_overflow: bool,
-    /// Whether the network has saved state downstream of a batch, whose outputs do not show which submission they came from.
-    pub(crate) counts_batches: bool,
+    /// The ports at which the process's connections start.
+    pub(crate) ports: BTreeSet<Arc<str>>,
+    /// Whether a full dead-letter queue discards messages, instead of applying backpressure.
+    pub(crate) drops_on_overflow: bool,
 }
 
 /// The message properties that downstream processes depend on.
@@ -61,7 +61,17 @@ pub(crate) struct Placements {
     batching: BTreeSet<Name>,
     before_id_users: BTreeSet<Name>,
     before_key_users: BTreeSet<Name>,
-    counts_batches: bool,
+}
+
+impl Placement {
+    /// Checks that an output on `port` reaches a process. The outputs of a process without any
+    /// connection end there, as those of a pipeline's last step.
+    pub(crate) fn check_port(&self, port: &str) -> Result<(), String> {
+        if self.ports.is_empty() || self.ports.contains(port) {
+            return Ok(());
+        }
+        Err(format!("no connection starts at port {port:?}; the process has {:?}", self.ports))
+    }
 }
 
 impl Directory {
@@ -80,30 +90,6 @@ impl Directory {
             timeout: own.timeout(),
             state_ttl: own.state_ttl(),
         })
-    }
-
-    /// Returns the sources and stateful processes of the definition that `feed` follows.
-    pub(crate) fn with_state(&self, feed: &Feed, components: &Components) -> Vec<ProcessName> {
-        let Feed::Definition(network) = feed else { return Vec::new() };
-        let record = self.networks.get(network).and_then(|view| view.network.as_ref());
-        let processes =
-            record.iter().flat_map(|it| &it.spec.processes).filter(|it| {
-                match components.get(&it.component) {
-                    Some(Component::Process(maker)) => maker.keeps_state,
-                    other => other.is_some(),
-                }
-            });
-        processes
-            .map(|it| ProcessName { network: network.clone(), process: it.id.clone() })
-            .collect()
-    }
-
-    /// Returns whether the network exists but no longer has the process, with any number of shards.
-    pub(crate) fn is_removed(&self, name: &ProcessName) -> bool {
-        let network = self.networks.get(&name.network).and_then(|view| view.network.as_ref());
-        let is_it = |id: &Name| logical_id(id) == logical_id(&name.process);
-        self.setup(name).is_none()
-            && network.is_some_and(|it| !it.spec.processes.iter().any(|it| is_it(&it.id)))
     }
 
     pub(crate) fn placements(&self, network: &Name, components: &Components) -> Placements {
@@ -127,9 +113,7 @@ impl Directory {
                     .then_some(id),
             );
         }
-        let before_state = view.upstream(all.stateful.iter().collect());
         Placements {
-            counts_batches: !before_state.is_disjoint(&all.batching),
             before_id_users: view.upstream(id_users),
             before_key_users: view.upstream(key_users),
             ..all
@@ -150,10 +134,10 @@ impl Directory {
         };
         let role =
             view.shared_role(process).unwrap_or_else(|| logical_id(process).to_owned()).into();
-        let blocks_on_overflow = view
+        let drops_on_overflow = view
             .options
             .as_ref()
-            .is_some_and(|it| it.dead_letter_overflow == DeadLetterOverflow::Block);
+            .is_some_and(|it| it.dead_letter_overflow == DeadLetterOverflow::Drop);
         let mut targets =
             wiring.outlets.iter().filter(|it| it.share == Share::Key).map(|it| &it.to);
         let reroutes = targets.all(|to| {
@@ -162,8 +146,8 @@ impl Directory {
         });
         let rules = RoutingRules { keeps_state: all.stateful.contains(process), reroutes };
         let instances = wiring.instances;
-        let counts_batches = all.counts_batches;
-        (Placement { instances, role, downstream, blocks_on_overflow, counts_batches }, rules)
+        let ports = wiring.outlets.iter().map(|outlet| outlet.port.clone()).collect();
+        (Placement { instances, role, downstream, ports, drops_on_overflow }, rules)
     }
 }
 

@@ -8,7 +8,9 @@ mod batch_model;
 mod changes;
 mod dead_letters;
 mod deployments;
+mod directory;
 mod identity;
+mod joining;
 mod lag;
 mod lifecycle;
 mod links;
@@ -137,6 +139,7 @@ impl Cluster {
         options.limits = self.limits;
         options.address.clone_from(&self.address);
         options.metrics = Some(LOOPBACK);
+        options.plain_metrics = true;
         let (end, ended) = oneshot::channel();
         let (client, events) = (self.of_workers.clone(), self.events.clone());
         let task = tokio::spawn(async move {

@@ -88,7 +88,7 @@ async fn callers_and_dead_letters_use_the_logical_name() {
         sent.push(caller.send(key, number.to_string()).await.unwrap());
     }
     rig.reaches("state/count/", 100).await;
-    rig.apply("", &["count shards = 2", "sink shards = 3"]).await;
+    rig.apply("dead_letter_overflow = 'drop'", &["count shards = 2", "sink shards = 3"]).await;
     rig.set_down(false);
     for sending in sent {
         sending.finished().await.unwrap();

@@ -100,7 +100,7 @@ fn a_worker_with_a_token_has_the_names_that_its_role_allows() {
     let config = secured.cluster.members()[0]["config"].as_str().unwrap();
     let restored = ["snapshot", "restore", &backup, "--config", config, "--data-dir", &file("new")];
     let told = secured.run(&restored);
-    assert!(told.text(0).contains("kept with their roles and tokens: 2 accounts"), "{told:?}");
+    assert!(told.text(0).contains("account batch: roles batch; tokens default"), "{told:?}");
     secured.stop();
 }
 
@@ -116,6 +116,7 @@ fn an_account_that_may_read_only_a_prefix_lists_more_than_one_page_of_it() {
     let token = secured.cluster.dir().join("token").display().to_string();
     secured.run(&["role", "set", "reader", "--allow", "read keys:mine/*"]).text(0);
     secured.run(&["account", "set", "reader", "--role", "reader"]).text(0);
+    secured.run(&["account", "set", "reader"]).fails(2, &["keeps its roles: reader", "--no-roles"]);
     secured.run(&["account", "token", "reader", "--file", &token]).text(0);
 
     for flags in [&["--keys-only"][..], &[]] {
@@ -128,7 +129,7 @@ fn an_account_that_may_read_only_a_prefix_lists_more_than_one_page_of_it() {
 }
 
 const PIPELINE: &str = r#"
-policy = { partitions = 1, dead_letter_overflow = "block" }
+policy = { partitions = 1 }
 processes = [
   { id = "log", component = "log" },
   { id = "cat", component = "cat" },
@@ -160,6 +161,7 @@ fn a_least_privilege_pipeline_counts_once_when_its_worker_and_the_leader_are_kil
         let mut run = command();
         run.current_dir(secured.cluster.dir()).env("QUORATE_ENDPOINTS", &secured.cluster.endpoints);
         run.args(["--ca", &secured.ca, "--token-file", "token", "worker", "run", "--name", name]);
+        run.args(["--plain", "messages"]);
         Running::start(
             run.args(
                 "--listen 127.0.0.1:0 --ttl 5s --components c.toml --limits failed_messages_max=2"

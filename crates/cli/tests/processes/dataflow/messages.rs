@@ -43,16 +43,17 @@ fn top_shows(chain: &Chain, text: &str) {
 
 #[test]
 #[ignore = "slow"]
-fn batch_commands_keep_keys_or_say_that_they_do_not() {
+fn batch_commands_keep_keys_or_fail_their_messages() {
     let chain = Chain::start(&["drops", "line", "group", "tally"], &format!("{BATCHES}{TALLY}"));
     let _worker = chain.worker();
     chain
         .0
         .run_with(&["network", "send", "n", "line", "--keyed"], b"a\t1\nb\t2\na\t3\nb\t4\na\t5\n")
         .text(0);
-    chain.0.run_with(&["network", "send", "n", "drops", "--keyed"], b"a\t6\n").text(0);
-    assert_eq!(["tally/a", "tally/b", "tally/"].map(|key| state(&chain, key)), ["15", "244", "6"]);
-    top_shows(&chain, "! drops: the outputs of this batch command lose the keys");
+    let dropped = chain.0.run_with(&["network", "send", "n", "drops", "--keyed"], b"a\t6\n");
+    assert!(dropped.code == Some(1) && dropped.stderr.contains("batch.keys"), "{dropped:?}");
+    assert_eq!(["tally/a", "tally/b"].map(|key| state(&chain, key)), ["15", "244"]);
+    chain.0.run(&["kv", "get", "networks/n/state/tally/"]).fails(3, &["no key"]);
 }
 
 #[test]
@@ -74,18 +75,19 @@ fn dead_letters_survive_a_failed_retry_and_a_rename() {
     chain.0.run_with(&["network", "send", "n", "tally"], b"1\n2\n3\n4\n5\n6\n").text(1);
     top_shows(&chain, "out of stock");
     let retry = ["network", "failed", "n", "--retry"];
-    assert_eq!(chain.0.json(&retry), [json!({"messages": 6, "failed_again": 6, "skipped": 0})]);
+    let retried = chain.0.run(&[&retry[..], &["--output", "json"]].concat());
+    let row: serde_json::Value = serde_json::from_str(retried.text(1)).unwrap();
+    assert_eq!(row, json!({"messages": 6, "failed_again": 6, "skipped": 0}));
     fs::remove_file(chain.0.dir().join("broken")).unwrap();
 
     chain.write("n.toml", "[[processes]]\nid = 'sum'\ncomponent = 'tally'\n");
-    let applied =
-        chain.0.run(&["network", "apply", chain.0.dir().join("n.toml").to_str().unwrap()]);
-    assert!(
-        applied.stderr.contains("process tally was removed, and its state stays"),
-        "{applied:?}"
-    );
+    let file = chain.0.dir().join("n.toml");
+    let apply = ["network", "apply", file.to_str().unwrap()];
+    chain.0.run(&apply).fails(1, &["lacks process tally", "network rename n tally NEW"]);
+    chain.0.run(&[&apply[..], &["--force"]].concat()).text(0);
     assert!(chain.0.run(&retry).stderr.contains("--to NEW"));
     chain.0.run(&[&retry[..], &["--process", "tally", "--to", "sum"]].concat()).text(0);
+    chain.0.run(&[&retry[..], &["--process", "smu"]].concat()).fails(3, &["has no process smu"]);
     assert_eq!(state(&chain, "sum/"), "123456");
     assert!(chain.0.json(&["network", "failed", "n"]).is_empty());
 }

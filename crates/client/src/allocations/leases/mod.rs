@@ -3,7 +3,7 @@
 //! ```no_run
 //! # async fn example(client: quorate_client::Client) -> Result<(), Box<dyn std::error::Error>> {
 //! let grant = client.pool("gpus").acquire([("gpu", 2)]).tenant("train").await?;
-//! println!("cards {:?}, epoch {}", grant.units("gpu"), grant.epoch());
+//! println!("cards {:?}, token {}", grant.units("gpu"), grant.epoch().token());
 //! tokio::select! {
 //!     _ = tokio::signal::ctrl_c() => {}
 //!     notice = grant.revoked() => println!("save and stop within {:?}", notice.remaining()),
@@ -71,8 +71,8 @@ impl PoolHandle {
         )
     }
 
-    /// Creates the pool, or replaces all its settings but the starvation threshold. A program that runs at every start
-    /// should use [`PoolHandle::create_if_absent`], which keeps an operator's changes.
+    /// Creates the pool. If it exists with other settings, the call fails with `ALREADY_EXISTS`. A program that runs at every
+    /// start should use [`PoolHandle::create_if_absent`], which accepts an operator's changes.
     pub fn create(&self, settings: &PoolChange) -> Call<CreatePool> {
         Call::new(&self.client, CreatePool(calls::change_request(&self.name, settings)))
     }

@@ -6,7 +6,7 @@ mod usage;
 use std::{collections::BTreeMap, process::ExitCode};
 
 use anyhow::Result;
-use quorate_client::{Client, Error};
+use quorate_client::{Client, Error, Reason};
 use quorate_core::{
     AllocationId, AllocationStatus, Epoch, Holder, Key, KeyRange, Kind, Name, PoolChange,
     PoolUnits, Record, RecordValue, RequestAllocation,
@@ -16,6 +16,7 @@ use serde::Serialize;
 use super::{Context, follow, views};
 use crate::{
     args::{AllocationCommand, AllocationRequest, Follow, PoolCommand},
+    explain::explain,
     output::pools::UnitsPoolRow,
 };
 
@@ -46,14 +47,26 @@ pub(super) async fn run_allocation(context: &Context, command: AllocationCommand
         }
         AllocationCommand::List { pool, .. } => list_allocations(context, pool.as_ref()).await,
         AllocationCommand::Request(args) => request(context, args).await,
-        AllocationCommand::Release { id, epoch } => release(context, &id, epoch).await,
+        AllocationCommand::Release { id, token: Some(token), .. } => {
+            let epoch = epoch_of_token(context, &id, token).await?;
+            release(context, &id, Some(epoch)).await
+        }
+        AllocationCommand::Release { id, epoch, .. } => release(context, &id, epoch).await,
     }
 }
 
 async fn create(context: &Context, name: &Name, settings: &PoolChange) -> Result<()> {
     let client = context.client()?;
     let created = client.pool(name.as_str()).create(settings).await;
-    saved(context, name, created.map_err(|error| context.explain(&error))?.revision().get())
+    let created = created.map_err(|error| match error.reason() {
+        Some(Reason::AlreadyExists) => {
+            let hint =
+                "`quorate pool list` shows them; to change them, see `quorate pool set --help`";
+            explain(&error, &context.global.endpoints).hint(hint).into()
+        }
+        _ => context.explain(&error),
+    })?;
+    saved(context, name, created.revision().get())
 }
 
 async fn set(context: &Context, name: &Name, change: &PoolChange) -> Result<()> {
@@ -122,6 +135,42 @@ async fn request(context: &Context, args: AllocationRequest) -> Result<()> {
     context.output.one(&line, &row)
 }
 
+/// A raw request is freed immediately when it is released, so the user must know its grant.
+async fn refuse_if_in_use(
+    context: &Context,
+    client: &Client,
+    id: &AllocationId,
+    allocation: &quorate_core::Allocation,
+) -> Result<()> {
+    let Some(grant) = allocation.grant().filter(|_| !allocation.required) else { return Ok(()) };
+    let status =
+        by_id::<AllocationStatus>(client, KeyRange::Single(Key::of::<AllocationStatus>(id))).await;
+    if status.map_err(|error| context.explain(&error))?.values().any(AllocationStatus::is_lease) {
+        return Ok(());
+    }
+    let message = format!("session {} may still be using allocation {id}", grant.session);
+    let hint = format!(
+        "if it has stopped, add --token {}; otherwise run `quorate session evict {}`",
+        grant.epoch.token(),
+        grant.session
+    );
+    Err(crate::failure::Failure::rejected(message).hint(hint).into())
+}
+
+/// Returns the epoch of the allocation's grant, if that has this fencing token.
+async fn epoch_of_token(context: &Context, id: &AllocationId, token: i64) -> Result<Epoch> {
+    let found = context.client()?.get(Key::allocation(id)).await;
+    let found = found.map_err(|error| context.explain(&error))?.value;
+    if let Some(Record::Allocation(allocation)) = found.as_ref().map(|found| &found.value)
+        && let Some(grant) = allocation.grant().filter(|grant| grant.epoch.token() == token)
+    {
+        return Ok(grant.epoch);
+    }
+    let message = format!("allocation {id} is not granted with token {token} [STALE_EPOCH]");
+    let hint = "`quorate allocation list` shows the current grants";
+    Err(crate::failure::Failure::rejected(message).hint(hint).into())
+}
+
 async fn release(context: &Context, id: &AllocationId, epoch: Option<Epoch>) -> Result<()> {
     let client = context.client()?;
     let epoch = match epoch {
@@ -131,7 +180,10 @@ async fn release(context: &Context, id: &AllocationId, epoch: Option<Epoch>) -> 
             let page = call.await.map_err(|error| context.explain(&error))?.value;
             let found = page.records.first().map(|(_, record)| &record.value);
             match found {
-                Some(Record::Allocation(allocation)) => allocation.grant().map(|it| it.epoch),
+                Some(Record::Allocation(allocation)) => {
+                    refuse_if_in_use(context, &client, id, allocation).await?;
+                    allocation.grant().map(|it| it.epoch)
+                }
                 _ => None,
             }
         }

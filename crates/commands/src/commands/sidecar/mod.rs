@@ -10,6 +10,7 @@
 //!
 //! The sidecar ends with its program. Restarting both is left to the service manager.
 
+mod former_owners;
 mod join;
 mod links;
 mod program;
@@ -35,9 +36,10 @@ use rustix::process::Signal;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use self::{
+    former_owners::FormerOwners,
     links::Links,
     program::{Activity, Program},
-    protocol::{Event, Reply, Request, parse_epoch, partition_id},
+    protocol::{Event, Reply, Request, partition_id},
     store::{Call, Store},
     worker::{Worker, idle_deadline},
 };
@@ -71,6 +73,11 @@ pub(super) async fn run(context: &Context, args: Args) -> Result<ExitCode> {
     let store = Store::new(store.map_err(|it| context.explain(&it))?, args.network.clone());
     let map = (args.map || args.follow).then(|| OwnerMap::open(&client, &args.network, first));
     let mut map = OptionFuture::from(map).await.transpose().map_err(|it| explain(context, it))?;
+    // A shard is split only after its owner has released it.
+    let owns_processes = args.shards.is_none() && !args.follow;
+    let former_owners = owns_processes.then(|| FormerOwners::open(&client, &args.network));
+    let former_owners = OptionFuture::from(former_owners).await.transpose();
+    let former_owners = former_owners.map_err(|error| explain(context, error))?;
 
     let mut stop = StopSignal::install().context("cannot handle signals")?;
     ignore_hangup().context("cannot handle signals")?;
@@ -86,6 +93,7 @@ pub(super) async fn run(context: &Context, args: Args) -> Result<ExitCode> {
         client: &client,
         program,
         map,
+        former_owners,
         store,
         lock,
         joining: None,
@@ -106,6 +114,7 @@ struct Sidecar<'a> {
     client: &'a Client,
     program: Program,
     map: Option<OwnerMap>,
+    former_owners: Option<FormerOwners>,
     store: Store,
     lock: Option<Arc<RunLock>>,
     joining: Option<LocalBoxFuture<'a, Result<Worker, quorate::Error>>>,
@@ -165,6 +174,7 @@ impl Sidecar<'_> {
                 }
                 result = self.store.next(), if takes_results => self.program.send(&result),
                 () = when_some(self.map.as_mut().map(OwnerMap::changed)) => {}
+                () = when_some(self.former_owners.as_mut().map(FormerOwners::changed)) => {}
                 () = when_some(self.links.as_mut().map(Links::changed)) => {}
                 _ = tick.tick() => if let Err(failure) = self.tick() {
                     return Ok(End::Overdue(failure));
@@ -206,7 +216,7 @@ impl Sidecar<'_> {
                 End::HandedOff => {}
             }
             tokio::select! {
-                ended = program.terminate(args.handoff_timeout) => {
+                ended = program.terminate(args.step_timeout()) => {
                     ended?;
                     loss.map_or(Ok(ExitCode::SUCCESS), |it| Err(Failure::rejected(it).into()))
                 }
@@ -222,10 +232,12 @@ impl Sidecar<'_> {
     /// Sends the program its events. Fails if a `released` is overdue.
     fn reconcile(&mut self) -> Result<(), Failure> {
         match &mut self.worker {
-            Some(worker) => worker.reconcile(&mut self.program).map_err(|(id, epoch)| {
-                let reply = format!("`released` for {id} in epoch {epoch}");
-                overdue(&reply, self.args.handoff_timeout, "--handoff-timeout")
-            })?,
+            Some(worker) => worker
+                .reconcile(&mut self.program, self.former_owners.as_ref())
+                .map_err(|(id, epoch)| {
+                    let reply = format!("`released` for {id} with token {}", epoch.token());
+                    overdue(&reply, self.args.step_timeout(), "--handoff-timeout")
+                })?,
             None => self.program.extend(idle_deadline(self.args.ttl)),
         }
         // Changes of the map and the links are coalesced while the program is behind.
@@ -305,7 +317,10 @@ impl Sidecar<'_> {
                     expects_standbys: args.standbys > Some(0),
                     keeps_state: keeps_state.unwrap_or(false),
                     load_timeout: args.load_timeout,
-                    handoff_timeout: args.handoff_timeout,
+                    handoff_timeout: args.step_timeout(),
+                    // The pings detect a program that hangs.
+                    awaits_saves: args.handoff_timeout.is_none(),
+                    force_stop_after: args.handoff_timeout.map(|_| Duration::ZERO),
                     lock: self.lock.clone(),
                     ..HolderOptions::default()
                 };
@@ -334,19 +349,25 @@ impl Sidecar<'_> {
             (Reply::Ready { partition, standby }, _, Some(worker)) => {
                 worker.ready(&id(&partition)?, standby.as_deref())
             }
-            (Reply::Unready { partition, epoch, worker: standby }, _, Some(worker)) => {
-                let epoch = epoch.as_deref().map(parse_epoch).transpose()?;
-                worker.unready(&id(&partition)?, epoch, standby.as_deref())?;
+            (Reply::Unready { partition, assignment, worker: standby }, _, Some(worker)) => {
+                let id = id(&partition)?;
+                let epoch = assignment.epoch(worker.holder.lifecycle.epoch_of(&id))?;
+                worker.unready(&id, epoch, standby.as_deref())?;
             }
-            (Reply::Serving { partition, epoch }, _, Some(worker)) => {
-                worker.holder.lifecycle.loaded(&id(&partition)?, parse_epoch(&epoch)?, now);
+            (Reply::Serving { partition, assignment }, _, Some(worker)) => {
+                let id = id(&partition)?;
+                let epoch = assignment.required(worker.holder.lifecycle.epoch_of(&id))?;
+                worker.holder.lifecycle.loaded(&id, epoch, now);
             }
-            (Reply::Failed { partition, epoch, error }, _, Some(worker)) => {
-                let epoch = epoch.as_deref().map(parse_epoch).transpose()?;
-                worker.failed(&id(&partition)?, epoch, &error)?;
+            (Reply::Failed { partition, assignment, error }, _, Some(worker)) => {
+                let id = id(&partition)?;
+                let epoch = assignment.epoch(worker.holder.lifecycle.epoch_of(&id))?;
+                worker.failed(&id, epoch, &error)?;
             }
-            (Reply::Released { partition, epoch }, _, Some(worker)) => {
-                worker.released(&id(&partition)?, parse_epoch(&epoch)?)?;
+            (Reply::Released { partition, assignment }, _, Some(worker)) => {
+                let id = id(&partition)?;
+                let epoch = assignment.required(worker.holder.lifecycle.epoch_of(&id))?;
+                worker.released(&id, epoch)?;
             }
             (Reply::Load { partition, load }, _, Some(worker)) => {
                 worker.set_load(&id(&partition)?, load);

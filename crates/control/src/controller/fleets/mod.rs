@@ -7,10 +7,12 @@ mod gate;
 mod host;
 mod kills;
 mod links;
+mod operators;
 mod oracle;
 mod policies;
 mod replicas;
 mod reports;
+mod room;
 mod world;
 
 use std::{collections::BTreeMap, panic};
@@ -21,7 +23,7 @@ use quorate_core::{
     fixtures::name,
     internal::{
         is_evicted,
-        policy::{NETWORK_VALUE, PolicyCommand, network_label, of_partitions},
+        policy::{NETWORK_VALUE, PartitionFacts, PolicyCommand, network_label, of_partitions},
         timing::MEMORY_MS,
     },
     registry::plan::Basis,
@@ -103,9 +105,7 @@ impl Story {
             }
             5 => world.report(|_| random.of(&[10_000, 50_000, 300_000, 900_000])),
             6 => world.change_leader(),
-            7 if world.oracle.cordoned.insert(worker.clone()) => {
-                drop(world.policy(PolicyCommand::Cordon(worker)).unwrap())
-            }
+            7 if !world.oracle.cordoned.contains(&worker) => world.cordon(&worker),
             8 if world
                 .policy(PolicyCommand::Pin(vec![id.clone()], Some(worker.clone())))
                 .is_ok() =>
@@ -118,8 +118,9 @@ impl Story {
                     moves: vec![(id.clone(), None)],
                     basis: Basis::default(),
                 };
-                world.apply(moved);
-                pins.remove(&id);
+                if world.try_apply(moved.into()).is_ok() {
+                    pins.remove(&id);
+                }
             }
             11 => drop(world.policy(PolicyCommand::Resume(vec![id])).unwrap()),
             12 => world.announce_stop(&worker, Some(random.of(&[1_000, 60_000]))),
@@ -192,7 +193,15 @@ impl Story {
                 events.take(9).collect::<Vec<_>>()
             );
         }
-        let remembered: Vec<_> = of_partitions(&world.state).map(|(id, _)| id).collect();
+        // The epoch that a returned owner may continue from belongs to its grant, and ends with that.
+        let remembered: Vec<_> = of_partitions(&world.state)
+            .filter(|&(_, facts)| {
+                let mut rest = facts.clone();
+                rest.previous_epoch = None;
+                rest != PartitionFacts::default()
+            })
+            .map(|(id, _)| id)
+            .collect();
         assert!(
             remembered.iter().all(|id| self.pins.contains_key(id)),
             "{remembered:?} are still remembered"

@@ -10,12 +10,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
-    Command, Epoch, Event, Guard, Name, OwnerState, Partition, PartitionId, PartitionState, Reason,
-    RecordValue as _, Replicas, Revision, SessionId, Stamp, State, Transaction, WorkerState, apply,
+    Command, Epoch, Event, Guard, Key, Name, OwnerState, Partition, PartitionId, PartitionState,
+    Reason, RecordValue as _, Replicas, Revision, SessionId, Stamp, State, Transaction, Worker,
+    WorkerState, apply,
     dataflow::definition::{OwnershipOptions, Spread},
+    fixtures,
     internal::{
-        is_evicted,
-        policy::{PolicyCommand, is_served, serves},
+        is_evicted, owned_by,
+        policy::{PolicyCommand, is_served, of_partitions, serves},
         replicas::{of_partition, standbys_of},
         status,
     },
@@ -24,6 +26,7 @@ use quorate_plan::internal::describe_holds;
 
 use super::{
     agent::{Agent, LOAD_ERROR, SAVE_ERROR},
+    operators::{SLOTS, free_slots},
     world::{TICK_MS, TTL_MS},
 };
 
@@ -74,8 +77,9 @@ pub(super) struct Oracle {
     given_back: BTreeMap<PartitionId, Name>,
     /// The partitions that their present owners have failed to save.
     pub(super) unsaved: BTreeSet<PartitionId>,
-    /// When a save last failed.
-    pub(super) save_failed_ms: u64,
+    /// The partitions whose saves or loads have failed since the last 30 s without a failure, and when the last one did.
+    failing: BTreeSet<PartitionId>,
+    failed_ms: u64,
     /// The sessions that have announced a stop.
     stopping: BTreeSet<SessionId>,
     /// By network: the number of its workers just before each recent exit.
@@ -140,11 +144,17 @@ impl Oracle {
 
     fn granted(&mut self, state: &State, id: &PartitionId, partition: &Partition) {
         let (worker, epoch) = (&partition.owner.as_ref().unwrap().worker, partition.epoch.unwrap());
-        assert!(!self.cordoned.contains(worker), "{id} was granted to the cordoned {worker}");
+        // A drained worker takes back what it has released, if the room on the others has gone since.
+        let is_returned = self.last.get(id).is_some_and(|(_, last)| last == worker)
+            && self.spare_slots(state, id, partition) == 0;
+        assert!(
+            is_returned || !self.cordoned.contains(worker),
+            "{id} was granted to the cordoned {worker}"
+        );
         // Who else may get one with standbys is checked in `replicas`.
         let has_standbys = self.options.get(&id.network).is_some_and(|it| it.standbys > 0);
         assert!(
-            has_standbys || self.may_own(state, (id, partition), worker),
+            has_standbys || is_returned || self.may_own(state, (id, partition), worker),
             "{id} may not be on {worker}"
         );
         let session = partition.owner.as_ref().unwrap().session;
@@ -161,6 +171,15 @@ impl Oracle {
         let fenced = Command::Transaction(Transaction { guards, ..Transaction::default() });
         let result = apply(&mut state.clone(), Stamp::at(0), &fenced).outcome.result;
         assert_eq!(result.map_err(|it| it.reason), Err(Reason::StaleEpoch), "22: {id}");
+    }
+
+    /// Returns the room on the workers that could take a partition from its owner now.
+    fn spare_slots(&self, state: &State, id: &PartitionId, partition: &Partition) -> u64 {
+        let owner = partition.owner.as_ref().map(|owner| &owner.worker);
+        let takers = state
+            .all::<Worker>()
+            .filter(|(name, _)| Some(name) != owner && self.may_own(state, (id, partition), name));
+        takers.map(|(name, _)| free_slots(state, id, &name)).fold(0, u64::saturating_add)
     }
 
     fn may_own(
@@ -182,7 +201,10 @@ impl Oracle {
             })
         };
         let worker = state.worker(name).unwrap();
+        let capacity = worker.capacity.get(&fixtures::name(SLOTS));
+        let others = || owned_by(state, name).filter(|(key, ..)| **key != Key::partition(id));
         worker.state == WorkerState::Active
+            && (capacity == 0 || (others().count() as u64) < capacity)
             && serves(state, worker, &id.network)
             && (partition.apart.is_empty() || !state.all_in::<Partition>(&id.network).any(excludes))
     }
@@ -211,6 +233,15 @@ impl Oracle {
             sizes.retain(|(at_ms, _)| is_recent(*at_ms, now_ms));
             sizes.push((now_ms, running(state, agents, network).count()));
         }
+    }
+
+    /// Notes that a save or a load has failed.
+    pub(super) fn note_failure(&mut self, id: &PartitionId, now_ms: u64) {
+        if now_ms >= self.failed_ms + 30_000 {
+            self.failing.clear();
+        }
+        self.failing.insert(id.clone());
+        self.failed_ms = now_ms;
     }
 
     /// Checks that the registry says what the workers do.
@@ -246,8 +277,17 @@ impl Oracle {
     pub(super) fn check_bounds(&mut self, state: &State, agents: &Agents, now_ms: u64) {
         let mut described = None;
         // A move may wait for an earlier one, but not at an empty gate.
-        // After several failed saves, it pauses for 8 s between two probes.
-        let is_probing = self.unsaved.len() > 1 && now_ms < self.save_failed_ms + 8_000;
+        // For 30 s after saves or loads of several partitions have failed, it pauses for 8 s after each failed probe.
+        let probe_failed_ms = || {
+            let handoffs = of_partitions(state).filter_map(|(_, facts)| facts.handoff.as_ref());
+            handoffs
+                .filter(|it| it.has_failed)
+                .filter_map(|it| it.ended_ms)
+                .fold(self.failed_ms, u64::max)
+        };
+        let is_probing = self.failing.len() > 1
+            && now_ms < self.failed_ms + 30_000
+            && now_ms < probe_failed_ms() + 8_000;
         let is_gate_in_use = !self.taken.is_empty() || is_probing;
         self.taken.retain(|id| !is_served(state, id));
         for (id, wait) in self.waiting.clone() {
@@ -276,7 +316,11 @@ impl Oracle {
                     let limit_ms =
                         options.warm_up_ms.max(is_unsaved.then_some(30_000)).unwrap_or(0);
                     let is_late = self.is_late(wait, limit_ms, now_ms);
-                    assert!(!is_late, "{id} is past its warm-up");
+                    assert!(
+                        !is_late,
+                        "{id} is past its warm-up: {:?}",
+                        describe_holds(state, now_ms, |_| true)
+                    );
                 }
                 None => {
                     let grace_ms = options.restart_grace_ms.unwrap_or(0);
@@ -302,8 +346,8 @@ impl Oracle {
         }
     }
 
-    /// Returns whether a move would now take a copy that is needed: no standby is ready for it, or a member of its group is
-    /// not served or has only just been granted.
+    /// Returns whether a move would now take a copy that is needed: no standby is ready for it, a member of its group is
+    /// not served or has only just been granted, or no other worker has room.
     fn must_wait(
         &self,
         state: &State,
@@ -319,11 +363,17 @@ impl Oracle {
                 && !it.apart.is_disjoint(&partition.apart)
                 && (it.state != PartitionState::Assigned || is_new || is_loading)
         };
+        // Those that are being released for no particular worker have the first claim to the room.
+        let all = state.all::<Partition>();
+        let untargeted = all
+            .filter(|(_, other)| other.state == PartitionState::Releasing && other.target.is_none())
+            .count() as u64;
         let is_ready = standbys_of(state, id)
             .iter()
             .any(|it| it.is_ready && Some(&it.worker) == partition.target.as_ref());
         self.options.get(&id.network).is_some_and(|it| it.standbys > 0 && !is_ready)
             || state.all_in::<Partition>(&id.network).any(is_unsettled)
+            || self.spare_slots(state, id, partition) <= untargeted
     }
 
     fn is_late(&self, wait: Wait, bound_ms: u64, now_ms: u64) -> bool {

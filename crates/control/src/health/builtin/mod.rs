@@ -12,7 +12,8 @@
 //! | `disk_error` | a member [could not read its checkpoint or log](docs/internals/storage.md#repair) in the last day, since its start |
 //! | `history_short` | with etcd's API: the [history](docs/guides/etcd.md#the-history) covers less than five minutes |
 //! | `store_quota`, `prefix_quota` | a [quota](docs/operations/quotas.md#monitoring), or the limit of a disk, is nearly exhausted |
-//! | `security` | a certificate is invalid or [expires soon](docs/operations/certificates.md#expiry), or connections are unprotected without an explicit choice |
+//! | `security` | a certificate is invalid or [expires soon](docs/operations/certificates.md#expiry) |
+//! | `certificate_expiring` | a client or worker connects with a certificate that [expires soon](docs/operations/certificates.md#expiry) |
 //! | `access_denied` | a client [keeps retrying a call](docs/operations/security.md#denied-calls) that its roles do not allow |
 //! | `token_expiring` | a [token](docs/operations/security.md#rotating-a-token) expires within 14 days, or has expired in the last day |
 //! | `worker_down` | a lost worker has not returned, and no new worker of its service has replaced it |
@@ -23,7 +24,7 @@
 //! | `worker_cannot_load` | a worker's [loads or tasks fail](docs/concepts/ownership.md#loading-serving-failed) while those of others succeed |
 //! | `state_lost` | an owner died or gave up with [unsaved state](docs/operations/runbooks.md#state-was-lost) in the last ten minutes |
 //! | `standby_missing` | partitions of a network have too few ready [standbys](docs/guides/standbys.md#operating) |
-//! | `moves_stalled` | failed moves have [closed the gate](docs/operations/balancing.md#the-gate), or a move has waited five minutes for another or for a standby |
+//! | `moves_stalled` | failed moves have [closed the gate](docs/operations/balancing.md#the-gate), or a move has waited five minutes for another, for room or for a standby |
 //! | `partition_not_run` | a partition's owner [cannot run it](docs/concepts/ownership.md#workers-that-serve-some-networks) |
 //! | `worker_mass_loss` | [most of a large fleet](docs/concepts/ownership.md#mass-loss) has expired |
 //! | `connection_unusable` | a connection [has been unusable](docs/operations/runbooks.md#connections-are-broken) for too long |
@@ -37,16 +38,15 @@
 //! | `link_unknown` | neither end [reports](docs/concepts/connections.md#alerts) on a link that carries connections |
 //! | `partition_releasing` | a worker does not give up a partition |
 //! | `dead_letters_growing` | a message failed in the last minute |
-//! | `dead_letter_overflow` | failed messages were discarded; stays until `--retry` or `--drop` |
 //! | `input_skipped` | a source had to skip input |
-//! | `output_dropped` | a process with connections sends on a port that has none, or a program writes something that is almost a reply |
-//! | `keys_dropped` | a batch command loses keys that a downstream process may need |
+//! | `output_dropped` | a program writes something that is almost a reply |
 //! | `state_corrupt` | a deduplication record, a timer, a batch record or saved in-flight messages cannot be read |
 //!
 //! Each check is a pure function of its context, in a file named after its subject. To check
 //! another kind of record, add a file and a line in [`all`].
 
 mod age;
+mod client_certificates;
 mod connection;
 mod denials;
 mod history;
@@ -77,7 +77,10 @@ use quorate_core::Name;
 use quorate_replica::redundancy::Redundancy;
 
 use self::age::Ages;
-pub(super) use self::{denials::AccessDenied, history::HistoryShort, security::ConnectionSecurity};
+pub(super) use self::{
+    client_certificates::CertificateExpiring, denials::AccessDenied, history::HistoryShort,
+    security::ConnectionSecurity,
+};
 use super::check::{Findings, HealthCheck, HealthContext};
 
 /// Returns the built-in checks.

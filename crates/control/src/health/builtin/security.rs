@@ -1,4 +1,4 @@
-//! Alerts about this coordinator's connections: no TLS, invalid certificate files, an approaching expiry.
+//! Alerts about this coordinator's connections: invalid certificate files, and an approaching expiry.
 
 use std::time::{Duration, SystemTime};
 
@@ -9,7 +9,7 @@ use quorate_tls::internal::utc;
 
 use crate::health::check::{Finding, Findings, HealthCheck, HealthContext, Scope};
 
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+pub(super) const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// An alert is raised in the last 1/N of the lifetime, but no earlier than this before the expiry. Automatic issuers
 /// renew earlier. `config/prometheus/alerts.yml` has the same limits.
 const THRESHOLDS: [(Severity, u32, Duration); 2] = [
@@ -32,20 +32,24 @@ impl HealthCheck for ConnectionSecurity {
 
     async fn check(&self, context: &HealthContext) -> Result<Findings, String> {
         let warning = |why: String| Finding::new(Severity::Warning, why);
-        let exposed = self.0.exposure().map(|why| warning(why.to_owned()));
         let ignored = |why| warning(format!("the changed certificate files are ignored: {why}"));
         let (expiries, now) = (self.0.expiries(), SystemTime::now());
         let expiring = expiries.iter().filter_map(|expiry| expiring(expiry, now));
-        let found = exposed.into_iter().chain(expiring).chain(self.0.refused().map(ignored));
+        let found = expiring.chain(self.0.refused().map(ignored));
         let found = found.max_by_key(|it| it.severity);
         Ok(found.map(|found| (context.member().to_string(), found)).into_iter().collect())
     }
 }
 
+/// Returns how urgent it is to renew a certificate with this much of its lifetime left. `None`: it is not yet.
+pub(super) fn severity_of_expiry(left: Duration, lifetime: Duration) -> Option<Severity> {
+    let reached = THRESHOLDS.into_iter().find(|&(_, part, max)| left <= max.min(lifetime / part));
+    reached.map(|(severity, ..)| severity)
+}
+
 fn expiring(expiry: &Expiry, now: SystemTime) -> Option<Finding> {
     let left = expiry.at.duration_since(now).unwrap_or_default();
-    let (severity, ..) =
-        THRESHOLDS.into_iter().find(|&(_, part, max)| left <= max.min(expiry.lifetime / part))?;
+    let severity = severity_of_expiry(left, expiry.lifetime)?;
     let (what, remedy) = match &expiry.ca {
         None => {
             ("the certificate".to_owned(), "renew it (`quorate certificate renew`, or your CA)")

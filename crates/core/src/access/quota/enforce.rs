@@ -234,6 +234,7 @@ fn is_subject_to_quotas(command: &Command) -> bool {
         | Command::DefineNetwork(_)
         | Command::OpenSession { .. }
         | Command::OpenSessionOnce { .. }
+        | Command::OpenProtectedSession { .. }
         | Command::RegisterWorker(_)
         | Command::PutPool { .. }
         | Command::RequestAllocation(_)
@@ -245,7 +246,7 @@ fn is_subject_to_quotas(command: &Command) -> bool {
             | PoolCommand::AcquireFor(..),
         )
         | Command::Etcd(_)
-        | Command::Expiry(ExpiryCommand::Write(..))
+        | Command::Expiry(ExpiryCommand::Write(..) | ExpiryCommand::Update(..))
         | Command::SetAccess(_) => true,
         Command::Policy(PolicyCommand::Resize(..) | PolicyCommand::Configure(..)) => true,
         Command::DeleteNetwork { .. }

@@ -23,9 +23,8 @@
 //!    gain a field.
 //! 3. A changed rule of apply checks [`State::level`] and keeps the old behavior at lower levels.
 //!
-//! A setting's default and bounds never change: an unset value means the same in every release, so
-//! an upgrade does not change behavior. A better value for new clusters is written explicitly by
-//! the founding member, like the values in its configuration.
+//! A setting's bounds never change. Its default changes only with a level, so that an unset value
+//! means the same on every member (`FORMER_DEFAULTS` in `cluster/setting`).
 //!
 //! Invariants: the level in effect never decreases; nothing newer is proposed, stored or applied.
 //! Must not know how members report their supported levels to each other.
@@ -108,7 +107,15 @@ pub const LEVELS: &[(Level, &str)] = &[
          state; lost state is recorded; a session opens together with its first write; a follower's request for a read index \
          counts toward the quorum; a failover leaves an event; a drained worker can keep the partitions that fit nowhere else",
     ),
-    (Level(13), "a change of processes gives a partition a new epoch also while it has no owner"),
+    (
+        Level(13),
+        "a change of processes gives a partition a new epoch also while it has no owner; a partition leaves a healthy owner \
+         only for a worker that has room; a session can be protected from other clients, and names the file lock that proves \
+         its holder's death; the grant of a raw request lasts until its holder lets go; the deletion of a range spares held \
+         locks and existing networks; a put can keep its entry's deadline and session; creating a pool never changes one; \
+         all clusters have the same defaults; rejections name fencing tokens; a network stores the choice to drop failed \
+         messages",
+    ),
 ];
 
 /// From this level, workers declare their components and placement checks them.
@@ -215,6 +222,24 @@ pub(crate) const WITH_SERVING_DRAINS: Level = Level(12);
 
 /// From this level, any change of a partition's processes ends the state that its former owner has kept.
 pub(crate) const WITH_UNOWNED_EPOCHS: Level = Level(13);
+/// From this level, a setting that is not set has the same default in every cluster, however that was founded.
+pub(crate) const WITH_COMMON_DEFAULTS: Level = Level(13);
+/// From this level, the rejection of a partition's stale epoch names fencing tokens. Sessions store their rejections.
+pub(crate) const WITH_TOKENS_IN_REJECTIONS: Level = Level(13);
+/// From this level, a session can be protected from other clients, and can name the file lock that proves its holder's death.
+pub(crate) const WITH_PROTECTED_SESSIONS: Level = Level(13);
+/// From this level, the grant of a raw request lasts until its holder has let go, like that of a lease.
+pub(crate) const WITH_AWAITED_RAW_GRANTS: Level = Level(13);
+/// From this level, a network's options store the choice to drop what a full dead-letter queue cannot hold.
+pub(crate) const WITH_CHOSEN_DROPS: Level = Level(13);
+/// From this level, the deletion of a range spares the keys of held locks and of existing networks.
+pub(crate) const WITH_SPARED_KEYS: Level = Level(13);
+/// From this level, a put can keep its entry's deadline.
+pub(crate) const WITH_KEPT_DEADLINES: Level = Level(13);
+/// From this level, creating a pool never changes an existing one.
+pub(crate) const WITH_UNIQUE_POOLS: Level = Level(13);
+/// From this level, a partition leaves an owner that can stay only for a worker that has room, and a cordon can wait for that.
+pub const WITH_ROOM: Level = Level(13);
 
 impl Level {
     /// The level at which every log begins. Assumed for a member or client that does not report its
@@ -291,6 +316,7 @@ impl State {
             self.set_policy(&PolicyId::Upgraded, marked);
         }
         self.level = self.level.max(to);
+        self.reload_settings();
     }
 
     /// Returns whether the cluster's first revision is at most a minute old. In old logs, a new cluster served for a

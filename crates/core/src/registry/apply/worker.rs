@@ -8,22 +8,26 @@ use std::sync::Arc;
 use super::{
     blame, ownership,
     policy::{self, Ending, Patience, Successors, begin_warm_up},
+    standbys::waits_for_standby,
 };
 use crate::{
     base::{
         id::{Revision, SessionId},
         key::{Key, LoadId, PartitionId},
         label,
-        level::{Level, WITH_COMPONENTS, WITH_HEARTBEATS, WITH_REPORTS},
+        level::{Level, WITH_COMPONENTS, WITH_HEARTBEATS, WITH_REPORTS, WITH_ROOM},
         name::Name,
     },
     dataflow::throughput::Throughput,
     keys::apply::validate::ADDRESS_BYTES_MAX,
     registry::{
-        policy::{Cordon, WorkerName, has_announced_stop, is_cordoned},
+        policy::{
+            Cordon, WorkerName, has_announced_stop, is_cordoned, is_served, keeps_serving,
+            needs_gate,
+        },
         unsettled::owned_by,
     },
-    sessions::apply::{exactly_once::expired, session},
+    sessions::apply::{eviction::is_evicted, exactly_once::expired, session},
     store::{
         apply::draft::Draft,
         command::RegisterWorker,
@@ -92,10 +96,13 @@ fn validate(command: &RegisterWorker, level: Level) -> Result<(), Rejection> {
     label::validate_worker(labels)
 }
 
-/// Asks a worker to release its partitions, or lets it accept partitions again. The latter also ends a cordon.
+/// Asks a worker to release its partitions even if no other has room, or lets it accept partitions again. The latter also ends a cordon.
 pub(crate) fn drain(draft: &mut Draft<'_>, name: &Name, drain: bool) -> Result<Reply, Rejection> {
     let session = live_session(draft, name)?;
-    draft.remember(&session, |record| record.serves_while_drained = false);
+    let was_waiting = draft.remember(&session, |record| record.serves_while_drained = false);
+    if drain && was_waiting && draft.state().level() >= WITH_ROOM {
+        return Ok(Reply::Changed { changed: release_all(draft, name, Patience::Gate) });
+    }
     if drain {
         return Ok(Reply::Changed { changed: begin_drain(draft, name, Patience::Gate) });
     }
@@ -117,6 +124,14 @@ pub(crate) fn drain_serving(draft: &mut Draft<'_>, name: &Name) -> Result<Reply,
         return Ok(Reply::Changed { changed: 0 });
     }
 
+    let checks_room = state.level() >= WITH_ROOM;
+    // A worker that a forced drain has emptied must not take its partitions back.
+    let is_emptied = state.worker(name).is_some_and(|worker| worker.state != WorkerState::Active)
+        && owned_by(state, name).next().is_none();
+    if checks_room && (is_emptied || is_evicted(state, session)) {
+        return Ok(Reply::Changed { changed: 0 });
+    }
+
     draft.remember(&session, |record| record.serves_while_drained = true);
     set_state(draft, name, WorkerState::Draining);
     let mut changed = 0;
@@ -124,8 +139,10 @@ pub(crate) fn drain_serving(draft: &mut Draft<'_>, name: &Name) -> Result<Reply,
         if let Some(id) = key.as_partition()
             && partition.state == PartitionState::Assigned
         {
-            // Only the leader releases a partition at the gate.
-            draft.remember(&id, |facts| facts.is_gated = true);
+            let is_paced = needs_gate(state, &id, None)
+                && (is_served(state, &id) || waits_for_standby(draft, &id, partition));
+            // At a lower feature level, only the gate keeps a partition until the leader has found room.
+            draft.remember(&id, |facts| facts.is_gated = is_paced || !checks_room);
             begin_warm_up(draft, &id, partition, partition.target.as_ref());
             changed += 1;
         }
@@ -152,8 +169,13 @@ pub(crate) fn stop(
         return Err(expired(session));
     }
 
+    let patience = if warms_up { Patience::WarmUps } else { Patience::Standbys };
     if worker.state == WorkerState::Draining {
         skip_gate(draft, name);
+        // Its partitions may wait for the warm-up of a successor that does not exist.
+        if draft.state().level() >= WITH_ROOM && keeps_serving(draft.state(), &worker) {
+            release_all(draft, name, patience);
+        }
         if draft
             .remember_since(WITH_HEARTBEATS, &session, |record| record.stops_while_drained = true)
         {
@@ -163,7 +185,7 @@ pub(crate) fn stop(
     }
 
     draft.remember(&session, |record| record.is_stopping = true);
-    begin_drain(draft, name, if warms_up { Patience::WarmUps } else { Patience::Standbys });
+    begin_drain(draft, name, patience);
     Ok(Reply::Changed { changed: 1 })
 }
 
@@ -198,9 +220,11 @@ pub(crate) fn skip_gate(draft: &mut Draft<'_>, name: &Name) {
 /// Drains a live worker, unless it drains already. Counts the partitions that are to move.
 pub(crate) fn begin_drain(draft: &mut Draft<'_>, name: &Name, patience: Patience) -> u32 {
     let is_new = set_state(draft, name, WorkerState::Draining);
-    if !is_new {
-        return 0;
-    }
+    if is_new { release_all(draft, name, patience) } else { 0 }
+}
+
+/// Requests or queues the release of a drained worker's partitions, whether or not others have room. Counts them.
+fn release_all(draft: &mut Draft<'_>, name: &Name, patience: Patience) -> u32 {
     let Some(session) = worker(draft, name).and_then(|worker| worker.session) else { return 0 };
 
     let mut successors = Successors::default();

@@ -84,11 +84,8 @@ impl Stream {
         loop {
             self.ticks.take()?;
             let Some(Lease { id, session, .. }) = &self.lease else {
-                let first = timeout(TIMEOUT, receive(&mut self.requests)).await;
-                self.start(
-                    first.map_err(|_| Status::invalid_argument("the first message is missing"))?,
-                )
-                .await?;
+                let first = self.first_message().await?;
+                self.start(first).await?;
                 continue;
             };
             let (id, session) = (id.clone(), *session);
@@ -105,6 +102,16 @@ impl Stream {
                 () = sleep_until(self.explain_at), if Instant::now() < self.explain_at => {}
             }
         }
+    }
+
+    /// Fails with the cause if the message is refused, such as for its size.
+    async fn first_message(&mut self) -> Result<v1::AcquireRequest, Status> {
+        if let Some(requests) = &mut self.requests
+            && let Ok(Some(first)) = timeout(TIMEOUT, requests.next()).await
+        {
+            return first;
+        }
+        Err(Status::invalid_argument("the first message is missing"))
     }
 
     async fn start(&mut self, first: v1::AcquireRequest) -> Result<(), Status> {
@@ -143,7 +150,8 @@ impl Stream {
         first: v1::AcquireRequest,
     ) -> Result<(SessionId, AllocationId), Status> {
         let ttl_ms = if first.ttl_ms == 0 { TTL_MS_DEFAULT } else { first.ttl_ms };
-        let reply = self.commit(Command::OpenSession { ttl_ms, label: first.label }).await?.1;
+        let open = self.service.sessions.writer.open_protected(ttl_ms, first.label);
+        let reply = self.commit(open).await?.1;
         let Reply::OpenSession { id: session, .. } = reply else { return Err(wrong_reply(&reply)) };
         (self.unused, self.acknowledged) = (Some(session), 1);
         let command = self.service.lease_command(first.request, session)?;

@@ -9,7 +9,8 @@ use quorate_core::{
     internal::{
         disk_refusal,
         etcd::{EtcdCommand, Op},
-        expiry::{Ttls, transaction_of},
+        expiry::transaction_of,
+        protected,
     },
 };
 use quorate_platform::log;
@@ -88,7 +89,14 @@ impl Writer {
         Ok((view, header))
     }
 
-    async fn newest(&self, sender: &Sender) -> Result<Arc<View>, Status> {
+    /// Returns a view whose feature level is not behind the cluster's.
+    pub(crate) async fn view_at_level(&self, sender: &Sender) -> Result<Arc<View>, Status> {
+        let view = self.coordinator.view();
+        if view.state.level() == Level::NEWEST { Ok(view) } else { self.newest(sender).await }
+    }
+
+    /// Returns a linearizable view.
+    pub(crate) async fn newest(&self, sender: &Sender) -> Result<Arc<View>, Status> {
         let deadline = sender.caller.deadline;
         sender.caller.trace.enter(Stage::Quorum);
         let view = Box::pin(self.coordinator.read(Freshness::Linearizable, deadline)).await;
@@ -116,14 +124,14 @@ impl Writer {
         path: &str,
         sender: &Sender,
     ) -> impl Future<Output = Result<(Header, TransactionReply), Status>> {
-        self.expiring(transaction, Ttls::default(), path, sender)
+        self.transaction_as(transaction, Command::Transaction, path, sender)
     }
 
-    /// Like [`Writer::transaction`], with validated TTLs for its puts.
-    pub(crate) async fn expiring(
+    /// Like [`Writer::transaction`], in another command.
+    pub(crate) async fn transaction_as(
         &self,
         transaction: Transaction,
-        ttls: Ttls,
+        command: impl FnOnce(Transaction) -> Command,
         path: &str,
         sender: &Sender,
     ) -> Result<(Header, TransactionReply), Status> {
@@ -139,7 +147,7 @@ impl Writer {
             }
         }
 
-        let committed = self.propose(ttls.command(transaction), sender).await?;
+        let committed = self.propose(command(transaction), sender).await?;
         let header = header::of_write(self.coordinator.store(), &committed);
         match committed.outcome.result.map_err(to_status)? {
             Reply::Transaction(reply) => Ok((header, reply)),
@@ -241,7 +249,12 @@ impl Writer {
 
     /// Returns the command that opens the sender's session, if it has asked for that.
     pub(crate) fn opening(&self, sender: &Sender) -> Option<Command> {
-        sender.caller.opening.as_ref()?.command_in(self.coordinator.cluster_id())
+        sender.caller.opening.as_ref()?.command_in(&self.coordinator)
+    }
+
+    /// Returns the command that opens a session which other clients cannot close.
+    pub(crate) fn open_protected(&self, ttl_ms: u64, label: String) -> Command {
+        protected(&self.coordinator.view().state, Command::OpenSession { ttl_ms, label })
     }
 }
 

@@ -10,7 +10,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use quorate::{Client, JobError, Shard, StatefulShardSet, StatefulShards};
+use quorate::{Client, JobError, Shard, ShardSet, StatefulShardSet, StatefulShards};
 use quorate_core::{
     Alert,
     fixtures::{name, partition},
@@ -44,6 +44,10 @@ impl Database {
     }
 
     fn set(self: &Arc<Self>, client: &Client, count: u32) -> StatefulShardSet<AtomicU32> {
+        self.keep(client.shards("s", count))
+    }
+
+    fn keep(self: &Arc<Self>, set: ShardSet) -> StatefulShardSet<AtomicU32> {
         let database = self.clone();
         let load = move |shard: Shard, _| {
             let row = database.rows.lock().get(&shard.number()).copied().unwrap_or(0);
@@ -57,7 +61,7 @@ impl Database {
             }
             std::future::ready(called)
         };
-        client.shards("s", count).resizable().with_state(load, save)
+        set.resizable().with_state(load, save)
     }
 
     fn sum(&self) -> u32 {
@@ -208,11 +212,10 @@ async fn a_new_copy_is_ready_when_it_serves_or_is_owed_nothing() {
     let client = connect(&cluster);
     client.put_setting(&name("maintenance"), "1").await.unwrap();
     let second = serve("second").await;
-    sleep(60 * SECOND).await;
-    assert!(!second.is_ready(), "it has not shown that it can load");
+    until("the copy in maintenance mode", async || second.is_ready()).await;
+    assert!(second.owned().is_empty());
     client.put_setting(&name("maintenance"), "0").await.unwrap();
-    until("the second copy", async || second.is_ready()).await;
-    assert_eq!(second.owned().len(), 1);
+    until("its share", async || second.owned().len() == 1).await;
 
     let spare = serve("spare").await;
     until("the spare copy", async || spare.is_ready()).await;
@@ -296,7 +299,8 @@ async fn a_copy_that_was_cut_off_discards_the_state_that_another_has_loaded_mean
     let cluster = SimCluster::serving(1).await;
     let database = Arc::new(Database::default());
     let program = cluster.program();
-    let first = database.set(&program.connect(), COUNT).serve_at("first").await.unwrap();
+    let set = database.set(&program.connect(), COUNT).without_periodic_saves();
+    let first = set.serve_at("first").await.unwrap();
     even(&[&first]).await;
     count(&first);
     program.isolate();
@@ -358,10 +362,11 @@ async fn periodic_saves_bound_what_a_crash_loses_and_their_failures_stop_no_shar
 }
 
 #[tokio::test(crate = "simulated")]
-async fn a_stop_that_cannot_save_raises_an_alert_for_ten_minutes() {
+async fn a_forced_stop_that_cannot_save_raises_an_alert_for_ten_minutes() {
     let cluster = SimCluster::serving(1).await;
     let database = Arc::new(Database::default());
-    let shards = database.set(&connect(&cluster), COUNT).serve_at("first").await.unwrap();
+    let set = connect(&cluster).shards("s", COUNT).force_stop_after(Duration::ZERO);
+    let shards = database.keep(set).serve_at("first").await.unwrap();
     even(&[&shards]).await;
     database.is_down.store(true, SeqCst);
     shards.stop().await.unwrap_err();

@@ -61,8 +61,9 @@ fn a_shard_is_prepared_handed_off_and_followed() {
     b.reply("ready", prepare);
     let leaving = a.receives("leaving");
     a.reply("released", json!({"partition": "s/0", "epoch": "0.1"}));
+    a.reply("released", json!({"partition": "s/0", "token": 1}));
     assert_eq!(partition(&cluster)["state"], "releasing");
-    a.reply("released", leaving);
+    a.reply("released", json!({"partition": "s/0", "token": leaving["token"]}));
     let (gained, row) = (b.next(), partition(&cluster));
     let (epoch, token) = (&row["epoch"], &row["token"]);
     assert_eq!(
@@ -134,6 +135,39 @@ fn a_partition_of_a_network_has_processes_and_is_lost_with_it() {
 
 #[test]
 #[ignore = "slow"]
+fn after_a_split_the_new_owner_starts_only_when_the_former_one_has_released() {
+    let cluster = Cluster::start();
+    let start = |name: &str| {
+        let args = format!("n --name {name} --ttl 90s --pong-timeout 10s --handoff-timeout 90s");
+        let worker = Scripted::start(&cluster, &args);
+        until_blocking("the registration", || {
+            cluster.json(&["worker", "list"]).iter().any(|it| it["name"] == name)
+        });
+        worker
+    };
+    let former = start("v");
+    let file = cluster.dir().join("n.toml");
+    std::fs::write(&file, NETWORK).unwrap();
+    operate(&cluster, &format!("network apply {} --name=n --partitions=1", file.display()));
+    former.receives("gained");
+    let next = start("w");
+
+    operate(&cluster, "partition split n/0");
+    let lost = std::iter::repeat_with(|| former.next()).find(|it| it["type"] == "lost").unwrap();
+    until_blocking("the grant", || {
+        cluster.json(&["partition", "list"]).iter().any(|it| it["owner"] == "w")
+    });
+    // An early `gained` would come before the error.
+    next.ping();
+    next.send(b"marker");
+    next.receives("error");
+
+    former.reply("released", lost.clone());
+    assert_eq!(next.receives("gained")["processes"], lost["processes"]);
+}
+
+#[test]
+#[ignore = "slow"]
 fn malformed_lines_get_errors_and_change_nothing() {
     let cluster = Cluster::start();
     let a = copy(&cluster, "a", "");
@@ -147,7 +181,7 @@ fn malformed_lines_get_errors_and_change_nothing() {
         (b"{}", "missing field `type`"),
         (br#"{"type":"release"}"#, "expected one of `started`"),
         (br#"{"type":"started"}"#, "sent before"),
-        (br#"{"type":"released","partition":"s/0"}"#, "missing field `epoch`"),
+        (br#"{"type":"released","partition":"s/0"}"#, "missing field `token`"),
         (br#"{"type":"released","partition":"s/0","epoch":"7"}"#, "`epoch` must be"),
         (br#"{"type":"ready","partition":"other/0"}"#, "`partition` must be"),
         (br#"{"type":"load","partition":"s/0","load":80}"#, "from 0 to 1"),
@@ -175,9 +209,9 @@ fn state_that_cannot_be_saved_is_kept_in_a_drain_and_reported_as_lost_in_a_stop(
     let mut a = Scripted::start(&cluster, "s --shards 1 --name a --ttl 90s --handoff-timeout 3s");
     let mut failed = a.receives("gained");
     a.reply("failed", json!({"partition": "s/0", "error": "disk full"}));
-    assert_eq!(a.receives("error")["message"], "s/0 is yours: `failed` needs its `epoch`");
+    assert_eq!(a.receives("error")["message"], "s/0 is yours: `failed` needs its `token`");
 
-    operate(&cluster, "worker drain s.a");
+    operate(&cluster, "worker drain s.a --force");
     failed["error"] = "disk full".into();
     let fail_saves = || loop {
         match a.next()["type"].take() {

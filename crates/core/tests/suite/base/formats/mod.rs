@@ -22,6 +22,7 @@ mod level_9;
 mod links;
 mod policy;
 mod pools;
+mod protection;
 mod provisional;
 mod quota;
 mod replicas;
@@ -470,9 +471,14 @@ fn stored_bytes_stay_the_same() {
     provisional::add(&mut golden);
     actions::add(&mut golden);
     gate::add(&mut golden);
+    protection::add(&mut golden);
     golden.add("event", &event());
     golden.add("summary", &summary());
-    for SettingDefinition { name, default, min, max, since, .. } in SETTINGS {
+    for setting @ SettingDefinition { name, min, max, since, .. } in SETTINGS {
+        let default = setting.default_at(*since);
+        if setting.default != default {
+            golden.add_text(&format!("setting.{name}.newest"), &setting.default.to_string());
+        }
         golden.add_text(&format!("setting.{name}"), &format!("{default} {min} {max} {since}"));
     }
     golden.add_text("hash.empty", &State::new(IDENTITY).hash().to_string());
