@@ -267,7 +267,7 @@ class Client:
         The times are in seconds, and default to 30, 30 and never. With 0, the last two mean never, but leases
         are always protected from starvation.
 
-        An existing pool stays as it is. If its settings differ, `Rejected` is raised with the reason `ALREADY_EXISTS`. A program
+        An existing pool stays as it is. If its settings differ, `Rejected` is raised with `ALREADY_EXISTS`. A program
         that runs at every start passes `if_absent`, which accepts an operator's changes.
         """
         times = {"grace": grace, "starving_after": starving_after, "idle_timeout": idle_timeout}
