@@ -46,6 +46,9 @@ def client(quorate_cluster):
     """For code without an event loop, on an empty store."""
     with quorate_cluster.client() as client:
         client.delete_prefix("")
+        # That spares the keys of networks that earlier tests have left.
+        for record in client.entries():
+            client.delete(record.key)
         yield client
 
 
