@@ -219,7 +219,7 @@ def reported_ring(cluster: Cluster, workers: int, unreachable: str, error: str) 
         cluster.call("worker/register", {"name": name, "session": session, "address": f"{name}:1", "labels": labels})
     edges = [(name, names[(at + step) % workers]) for at, name in enumerate(names) for step in (1, 2, 3)]
     spec = {
-        "processes": [{"id": it, "component": "stage", "requires": {"own": it}} for it in names],
+        "processes": [{"id": it, "component": "ring-step", "requires": {"own": it}} for it in names],
         "connections": [{"from": one, "to": other} for one, other in edges],
         "policy": {"partitions": workers, "strategy": "round-robin"},
     }
