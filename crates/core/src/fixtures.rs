@@ -20,10 +20,9 @@ use crate::{
     },
     cluster::alert::{AlertContent, AlertId, Severity},
     connections::connection::ConnectionPolicy,
-    dataflow::definition::NetworkOptions,
+    dataflow::{definition::NetworkOptions, network::described::DescribedPartitions},
     internal::define_network,
     registry::{
-        described::DescribedPartitions,
         policy::PolicyCommand,
         standbys::ReplicaStep,
         status::{Abilities, Report},
@@ -133,7 +132,7 @@ pub fn every_kind() -> State {
     for network in ["n", "m"] {
         accept(&mut state, &Command::ApplyNetwork(chain(network, 3)));
         let grants = owners.iter().zip(0..).map(|(owner, index)| Grant {
-            partition: PartitionId { network: name(network), index },
+            partition: PartitionId::new(name(network), index),
             owner: owner.clone(),
         });
         accept(&mut state, &Command::AssignPartitions { grants: grants.collect() });

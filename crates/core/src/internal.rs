@@ -101,11 +101,22 @@ pub mod link {
     };
 }
 
-/// How shard sets are stored.
+/// Shard sets, and how their workers register.
 pub mod shard_set {
-    pub use crate::registry::shard_set::{
-        RESIZABLE_LABEL, SHARDS_MAX, ShardSet, WorkerOptions, has_options, initial_count, lineage,
-        options_of, process_id, shard_number, shard_set_label, worker_name,
+    pub use crate::{
+        base::level::WITH_SETS,
+        dataflow::apply::former_set::create,
+        registry::{
+            apply::set::check_no_remnant,
+            set::{
+                SHARDS, SHARDS_MAX, ShardSet, definition_key, former, has_options, lineage, names,
+                options_of, refuse_as_network,
+                workers::{
+                    RESIZABLE_LABEL, SETS_LABEL, WorkerOptions, initial_count, is_resizable,
+                    knows_sets, set_of, shard_set_label, worker_name,
+                },
+            },
+        },
     };
 }
 
@@ -176,19 +187,17 @@ pub mod expiry {
 
 /// What the ownership policies remember, and their commands.
 pub mod policy {
-    pub use crate::{
-        dataflow::definition::ownership::{HOLD_MS_MAX, ownership_options},
-        registry::{
-            labels::{NETWORK_VALUE, names_networks, network_label, serves, service_labels},
-            policy::{
-                Breaker, Continuity, FAILED_SESSIONS_MAX, Handoff, Lifetime, Motion,
-                PROBATION_CRASHES, PartitionFacts, PolicyCommand, PolicyRecord, PolicyStep,
-                Purpose, SUSPECT_CRASHES, Share, Standing, StateLoss, Suspect, WARM_UP_LABEL,
-                active, breaker, continuity, cordons, digest, due, expects_worker,
-                has_announced_stop, is_cordoned, is_enabled, is_owed, is_served, is_stopping,
-                is_warming_up, lifetime, needs_gate, needs_room, of_partition, of_partitions,
-                of_partitions_where, plans_shares, serves_any, share_of, suspects,
-            },
+    pub use crate::registry::{
+        labels::{NETWORK_VALUE, names_networks, network_label, serves, service_labels},
+        options::{HOLD_MS_MAX, ownership_options},
+        policy::{
+            Breaker, Continuity, FAILED_SESSIONS_MAX, Handoff, Lifetime, Motion, PROBATION_CRASHES,
+            PartitionFacts, PolicyCommand, PolicyRecord, PolicyStep, Purpose, SUSPECT_CRASHES,
+            Share, Standing, StateLoss, Suspect, WARM_UP_LABEL, active, breaker, continuity,
+            cordons, digest, due, expects_worker, has_announced_stop, is_cordoned, is_enabled,
+            is_owed, is_served, is_stopping, is_warming_up, lifetime, needs_gate, needs_room,
+            of_partition, of_partitions, of_partitions_where, plans_shares, serves_any, share_of,
+            suspects,
         },
     };
 

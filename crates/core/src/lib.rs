@@ -68,6 +68,7 @@ pub use base::id::{
 pub use base::key::{AllocationId, ConnectionId, Key, KeyRange, LoadId, PartitionId};
 pub use base::level::Level;
 pub use base::name::Name;
+pub use base::partition::InvalidPartitionName;
 pub use base::resources::Resources;
 pub use cluster::action::Action;
 pub use cluster::alert::{Alert, AlertContent, AlertId, Severity};
@@ -77,9 +78,9 @@ pub use connections::connection::{
     ConnectionPolicy, ConnectionReport, ConnectionState, ConnectionStatus, ConnectionStep,
 };
 pub use connections::link::{Link, LinkEnd, LinkId, LinkReport, LinkState};
+pub use dataflow::network::described::DescribedPartitions;
 pub use dataflow::throughput::{EdgeThroughput, ProcessThroughput, Throughput};
-pub use registry::described::DescribedPartitions;
-pub use registry::shard_set::ShardSetOptions;
+pub use registry::set::{Set, SetCommand, ShardSetOptions};
 pub use registry::standbys::{Replicas, Standby};
 pub use registry::status::{OwnerState, PartitionStatus};
 pub use store::apply::{Applied, Stamp, apply, apply_request};

@@ -36,7 +36,7 @@ const PARTITIONS: u32 = 100_000;
 const NEIGHBORS: u32 = 50_000;
 
 fn id(at: u32) -> PartitionId {
-    PartitionId { network: name("net"), index: at }
+    PartitionId::new(name("net"), at)
 }
 
 fn partition(at: u32, on: u32) -> PartitionSpec {
@@ -181,7 +181,7 @@ fn open(state: &mut State) -> SessionId {
 }
 
 fn grants() {
-    let of = |network: u32, index| PartitionId { network: name(&format!("n{network:04}")), index };
+    let of = |network: u32, index| PartitionId::new(name(&format!("n{network:04}")), index);
     let ids = (0..PARTITIONS).map(|at| of(at / 100, at % 100));
     let wishes: BTreeMap<_, _> = ids.map(|id| (id, Wish::default())).collect();
     for (what, capacity, room, expected) in [

@@ -144,7 +144,7 @@ fn duties_of(owned: &[OwnedPartition], records: &BTreeMap<Key, FoundRecord>) -> 
     let granted = records.iter().filter(|(_, record)| is_granted(&record.value));
     let grants = granted.filter_map(|(key, _)| key.as_allocation()).collect();
     let is_outgoing = |it: &ConnectionId| {
-        partitions.iter().any(|id| id.network == it.network && id.index == it.from)
+        partitions.iter().any(|id| id.network == it.network && id.index() == it.from)
     };
     let connections = records.keys().filter_map(Key::as_connection).filter(is_outgoing).collect();
     Duties { partitions, grants, connections }

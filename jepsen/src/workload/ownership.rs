@@ -200,7 +200,7 @@ async fn moves(bench: Arc<Bench>, seed: u64, stop: CancellationToken) {
             () = stop.cancelled() => return,
         }
         let first = rng.random_range(0..PARTITIONS);
-        let partition = |index| PartitionId { network: name(NETWORK), index };
+        let partition = |index| PartitionId::new(name(NETWORK), index);
         let some = (first..PARTITIONS.min(first + 2)).map(partition).collect();
         let target = worker_name(rng.random_range(0..WORKERS));
         // Refused when somebody is down: the next one may go.

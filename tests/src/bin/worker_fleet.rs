@@ -220,7 +220,7 @@ impl Worker {
                     request.reports.push(report);
                     self.events.send(Event::AskedToRelease { at })?;
                 } else if shard.token > known_token {
-                    let id = PartitionId { network: self.set.name.clone(), index: shard.shard };
+                    let id = PartitionId::new(self.set.name.clone(), shard.shard);
                     self.events.send(Event::Granted {
                         id,
                         worker: worker.clone(),

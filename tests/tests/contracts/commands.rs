@@ -48,7 +48,7 @@ pub(crate) async fn set(coordinator: &Coordinator, setting: &str, value: u64) {
 
 /// A partition of the network `net`.
 pub(crate) fn id(index: u32) -> PartitionId {
-    PartitionId { network: name("net"), index }
+    PartitionId::new(name("net"), index)
 }
 
 pub(crate) fn partition(state: &State, index: u32) -> Partition {

@@ -8,7 +8,7 @@ pub use quorate_core::{
         DeadLetterOverflow, EdgeOptions, EdgeShare, NetworkDefinition, NetworkOptions,
         OwnershipOptions, ProcessConfig, ProcessOptions, ShardCount, Spread,
     },
-    registry::network::options_key,
+    dataflow::network::options_key,
 };
 use quorate_proto::{
     ConvertError,

@@ -110,7 +110,7 @@ fn alive(partitions: &[FoundPartition]) -> impl Iterator<Item = &FoundPartition>
 
 fn places(partitions: &[FoundPartition]) -> Places {
     let places = alive(partitions).flat_map(|(id, found)| {
-        found.value.processes.iter().map(|process| (process.id.clone(), id.index))
+        found.value.processes.iter().map(|process| (process.id.clone(), id.index()))
     });
     places.collect()
 }

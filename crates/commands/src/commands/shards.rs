@@ -84,7 +84,7 @@ async fn show(context: &Context, name: Name, follows: bool) -> Result<()> {
 
     let routes = client.list_routes(Some(&name)).await;
     let mut routes = routes.map_err(|error| context.explain(&error))?.value;
-    routes.sort_by_key(|route| route.partition.index);
+    routes.sort_by_key(|route| route.partition.index());
     let routes: Vec<_> = routes.into_iter().map(ShardRow).collect();
     let set = SetRow::from(&found.value);
     if context.output.is_json() {

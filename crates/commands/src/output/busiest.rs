@@ -84,7 +84,7 @@ pub(crate) fn busiest(
     });
     let partitions: Vec<(PartitionId, &Partition)> = partitions.collect();
     let place = |(id, partition): &(PartitionId, &Partition)| {
-        partition.processes.iter().map(|it| (it.id.clone(), id.index)).collect::<Vec<_>>()
+        partition.processes.iter().map(|it| (it.id.clone(), id.index())).collect::<Vec<_>>()
     };
     let places: BTreeMap<Name, u32> = partitions.iter().flat_map(place).collect();
     let window = |from: u32, to: &Name| {
@@ -102,7 +102,7 @@ pub(crate) fn busiest(
             seen.and_then(|record| <Throughput as quorate_core::RecordValue>::of(&record.value));
         for placed in &partition.processes {
             let seen = seen.and_then(|seen| seen.process(&placed.id));
-            rows.push(row(id, partition, placed, seen, |to| window(id.index, to)));
+            rows.push(row(id, partition, placed, seen, |to| window(id.index(), to)));
         }
     }
     rows.sort_by_key(|row| (Reverse(row.load_ppm), Reverse(row.waiting), row.process.clone()));

@@ -128,6 +128,8 @@ fn summary(key: &Key, record: &Versioned<Record>) -> String {
             let handled = handled.fold(0, u64::saturating_add) / 1_000;
             format!("{} a second", text::count(handled, "message"))
         }
+        TypedRecord::Set(_, set) if set.is_named => "named shards".to_owned(),
+        TypedRecord::Set(_, set) => text::count(set.count.into(), "shard"),
         TypedRecord::Described(_, described) => {
             format!("{} asked for", text::count(described.count.into(), "partition"))
         }

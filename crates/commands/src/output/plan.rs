@@ -437,7 +437,7 @@ pub(crate) fn network_explained_text(
     let all = exchanges(spec, places);
     let mut table = Table::new(PARTITIONS);
     for (id, load) in loads {
-        let one = all.get(&id.index).cloned().unwrap_or_default();
+        let one = all.get(&id.index()).cloned().unwrap_or_default();
         let heaviest =
             one.heaviest.map(|edge| format!("{} -> {} {}", edge.from, edge.to, edge.rate));
         table.push(vec![
@@ -461,7 +461,7 @@ pub(crate) fn network_explained_json(
 ) -> Value {
     let all = exchanges(spec, places);
     let partition = |(id, load): &(PartitionId, u64)| {
-        let one = all.get(&id.index).cloned().unwrap_or_default();
+        let one = all.get(&id.index()).cloned().unwrap_or_default();
         let edge = |edge: &ProcessEdge| json!({ "from": edge.from.to_string(), "to": edge.to.to_string(), "rate": edge.rate });
         json!({
             "id": id.to_string(), "processes": one.processes, "load_ppm": load,
@@ -488,7 +488,7 @@ mod tests {
     fn long_plans_are_cut_and_say_so() {
         let name = |text: &str| Name::new(text).unwrap();
         let one = |index| Move {
-            partition: PartitionId { network: name("net"), index },
+            partition: PartitionId::new(name("net"), index),
             from: None,
             to: name("w"),
             reason: MoveReason::Place,

@@ -94,7 +94,7 @@ mod tests {
     #[test]
     fn who_has_to_restart_what_is_told() {
         let name = |text: &str| Name::new(text).unwrap();
-        let id = |index| PartitionId { network: name("net"), index };
+        let id = |index| PartitionId::new(name("net"), index);
         let kept = PartitionChange {
             id: id(0),
             owner: Some(name("w1")),

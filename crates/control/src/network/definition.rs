@@ -3,8 +3,8 @@
 use quorate_core::{
     ApplyNetwork, Command, Key, Name, NetworkSpec, Record, Rejection, State,
     dataflow::definition::NetworkOptions,
+    dataflow::network::options_key,
     internal::{changes_options, define_network},
-    registry::network::options_key,
 };
 use quorate_plan::Strategies;
 

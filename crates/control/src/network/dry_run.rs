@@ -92,7 +92,7 @@ fn layout(state: &State, name: &Name) -> Layout {
         })
     });
     let mut partitions: Vec<PartitionLayout> = partitions.collect();
-    partitions.sort_by_key(|partition| partition.id.index);
+    partitions.sort_by_key(|partition| partition.id.index());
     let loads: Vec<u64> = partitions.iter().map(|partition| partition.load_ppm).collect();
     let spec = stored(state, name).map(|(_, network)| &network.spec);
     let shares = spec.map_or([].as_slice(), |spec| &spec.policy.shares);
@@ -133,7 +133,7 @@ fn process_moves(then: &State, name: &Name, before: &Layout, after: &Layout) -> 
     let places = |layout: &Layout| -> BTreeMap<Name, u32> {
         let places = layout.partitions.iter();
         places
-            .flat_map(|it| it.processes.iter().map(|process| (process.clone(), it.id.index)))
+            .flat_map(|it| it.processes.iter().map(|process| (process.clone(), it.id.index())))
             .collect()
     };
     let (was, is) = (places(before), places(after));
@@ -154,7 +154,7 @@ fn process_moves(then: &State, name: &Name, before: &Layout, after: &Layout) -> 
         needs.add(&process.needs, process.parallelism.min);
         let share = from.map_or(0, |_| needs.dominant_share_ppm(&total));
         let cost = i64::try_from(share).unwrap_or(i64::MAX);
-        let id = |index| PartitionId { network: name.clone(), index };
+        let id = |index| PartitionId::new(name.clone(), index);
         let (process, from, to) = (process.id.clone(), from.map(id), id(to));
         Some(ProcessMove { process, from, to, reason, gain, cost })
     });

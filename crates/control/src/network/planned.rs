@@ -202,8 +202,7 @@ pub(super) fn places(state: &State, name: &Name, spec: &NetworkSpec) -> Vec<Opti
     let range = KeyRange::in_network(Kind::Partition, name);
     for (key, record) in state.range(&range) {
         let Record::Partition(partition) = &record.value else { continue };
-        let id = key.as_partition();
-        let Some(PartitionId { index, .. }) = id else { continue };
+        let Some(index) = key.as_partition().as_ref().map(PartitionId::index) else { continue };
         if partition.state == PartitionState::Deleted {
             continue;
         }

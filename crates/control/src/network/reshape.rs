@@ -18,8 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_core::{
     ApplyNetwork, Command, DescribedPartitions, Event, Name, NetworkSpec, Parallelism, Partition,
     PartitionId, PartitionPolicy, Rejection, ReshapeNetwork, Revision, Stamp, State, apply,
-    registry::{constraint, plan::Reshaping},
-    store::rejection::Reason,
+    dataflow::network::constraint, registry::plan::Reshaping, store::rejection::Reason,
 };
 use quorate_plan::{PartitionPlan, PlanError, Strategies};
 
@@ -150,7 +149,7 @@ impl<'a> Now<'a> {
     }
 
     fn has(&self, id: &PartitionId) -> Result<(), Rejection> {
-        let there = id.index < self.spec.policy.partitions;
+        let there = id.index() < self.spec.policy.partitions;
         if there { Ok(()) } else { Err(absent("partition", id)) }
     }
 
@@ -172,7 +171,7 @@ fn split(
     let now = Now::of(state, &id.network)?;
     now.has(id)?;
     let members: Vec<usize> =
-        (0..now.places.len()).filter(|at| now.places[*at] == id.index).collect();
+        (0..now.places.len()).filter(|at| now.places[*at] == id.index()).collect();
     if members.len() == 1 {
         let rule = format!("more than one process; {id} has one, which is never split");
         return Err(Rejection::invalid("partition", rule));
@@ -182,12 +181,12 @@ fn split(
     }
     let part = part(&now, &members, into);
     let plan = plan(strategies, &part, None).map_err(|error| refused(id, error))?;
-    let numbers = numbers(&plan, id.index, now.spec.policy.partitions);
+    let numbers = numbers(&plan, id.index(), now.spec.policy.partitions);
     let mut places = now.places.clone();
     for (at, part) in members.into_iter().zip(plan.assignment.of_process()) {
         places[at] = numbers[*part as usize];
     }
-    let shares = split_shares(&now.spec.policy.shares, id.index, into)?;
+    let shares = split_shares(&now.spec.policy.shares, id.index(), into)?;
     let count = now.spec.policy.partitions.saturating_add(into - 1);
     Ok(now.becomes(&id.network, places, shares, count))
 }
@@ -298,7 +297,7 @@ fn merge(state: &State, ids: &[PartitionId]) -> Result<ApplyNetwork, Rejection> 
             let rule = format!("not {id}, which is the shard {}: reduce shards instead", shard.id);
             return Err(Rejection::invalid(field(), rule));
         }
-        if !merged.insert(id.index) {
+        if !merged.insert(id.index()) {
             return Err(Rejection::invalid(field(), format!("not {id} twice")));
         }
     }

@@ -7,6 +7,7 @@ use std::iter;
 
 use super::{Area, Permission, Right};
 use crate::{
+    SetCommand,
     allocations::{grant::PoolCommand, pool::Holder},
     base::{
         id::SessionId,
@@ -137,6 +138,11 @@ impl Command {
             }
             Self::DefineNetwork(command) => (command.network.needs(), vec![]),
             Self::DeleteNetwork { name } => one(Admin, Key::network(name)),
+            Self::Set(
+                SetCommand::Create { name, .. }
+                | SetCommand::Change { name, .. }
+                | SetCommand::Delete(name),
+            ) => one(Admin, Key::network(name)),
             Self::ScaleProcesses(command) => one(Admin, Key::network(&command.network)),
             Self::MovePartitions { moves, basis: _ } => {
                 (moves.iter().map(|(id, _)| Need::of(Admin, Key::partition(id))).collect(), vec![])
@@ -193,6 +199,7 @@ impl Command {
             | Self::RequireAllocations { .. }
             | Self::RaiseLevel { .. }
             | Self::RecordAction(_)
+            | Self::Set(SetCommand::Convert(_))
             | Self::Switch { .. }
             | Self::SetClockBack { .. } => (vec![Need::of_area(Admin, Area::Members)], vec![]),
         }

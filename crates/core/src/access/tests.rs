@@ -257,7 +257,7 @@ fn a_worker_gets_only_partitions_that_its_account_may_run() {
     for network in ["allowed", "denied"] {
         accept(&mut state, &Command::ApplyNetwork(chain(network, 2)));
         let grants = [(&owner, 0), (&anybody, 1)].map(|(owner, index)| Grant {
-            partition: crate::PartitionId { network: name(network), index },
+            partition: crate::PartitionId::new(name(network), index),
             owner: owner.clone(),
         });
         accept(&mut state, &Command::AssignPartitions { grants: grants.into() });

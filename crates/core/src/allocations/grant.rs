@@ -19,7 +19,7 @@ use crate::{
         name::Name,
         resources::Resources,
     },
-    registry::network::options_key,
+    keys::reserved::options_key,
     store::{record::Entry, state::State},
 };
 

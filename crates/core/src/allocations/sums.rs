@@ -19,7 +19,7 @@ use crate::{
     connections::link::LinkIndex,
     registry::unsettled::Unsettled,
     store::{
-        record::{Network, Partition, Record},
+        record::{Network, Partition, PartitionState, Record},
         state::State,
     },
 };
@@ -143,6 +143,8 @@ pub(crate) struct Usage {
     workers: imbl::OrdMap<Name, Arc<Sums>>,
     /// The allocations of each partition that has any.
     partitions: imbl::OrdMap<PartitionId, imbl::OrdSet<AllocationId>>,
+    /// The number of partitions of each set and network that has any, without tombstones.
+    sizes: imbl::OrdMap<Name, u32>,
     /// The number of pools.
     count: usize,
     /// The networks that name each pool, for pools that any network names.
@@ -158,6 +160,7 @@ impl Usage {
     pub(crate) fn note(&mut self, key: &Key, before: Option<&Record>, after: Option<&Record>) {
         self.unsettled.note(key, before, after);
         self.links.note(key, before, after);
+        self.note_size(key, before, after);
         if let (Some(Record::Partition(old)), Some(Record::Partition(new))) = (before, after)
             && (&old.owner, &old.demand) == (&new.owner, &new.demand)
         {
@@ -178,6 +181,20 @@ impl Usage {
             Some(Record::AllocationStatus(status)) => self.add_units(key, status),
             Some(Record::Network(network)) => self.add_network(key, network),
             _ => {}
+        }
+    }
+
+    fn note_size(&mut self, key: &Key, before: Option<&Record>, after: Option<&Record>) {
+        let is_live = |record: &Record| matches!(record, Record::Partition(it) if it.state != PartitionState::Deleted);
+        let is_added = after.is_some_and(is_live);
+        if before.is_some_and(is_live) == is_added {
+            return;
+        }
+        let Some(id) = key.as_partition() else { return };
+        let size = self.sizes.entry(id.network.clone()).or_default();
+        *size = if is_added { *size + 1 } else { size.saturating_sub(1) };
+        if *size == 0 {
+            self.sizes.remove(&id.network);
         }
     }
 
@@ -261,6 +278,12 @@ fn units(key: &Key, status: &AllocationStatus) -> impl Iterator<Item = (Name, Na
 }
 
 impl State {
+    /// Counts the partitions of a set or network, without tombstones.
+    #[must_use]
+    pub fn partitions_in(&self, network: &Name) -> u32 {
+        self.in_use.sizes.get(network).copied().unwrap_or(0)
+    }
+
     /// Returns a pool's usage, or `None` if it has no allocations.
     #[must_use]
     pub fn pool_use(&self, pool: &Name) -> Option<&PoolUse> {
@@ -283,8 +306,7 @@ impl State {
         &'a self,
         network: &'a Name,
     ) -> impl Iterator<Item = &'a AllocationId> {
-        let later =
-            self.in_use.partitions.range(PartitionId { network: network.clone(), index: 0 }..);
+        let later = self.in_use.partitions.range(PartitionId::new(network.clone(), 0)..);
         later.take_while(move |(id, _)| id.network == *network).flat_map(|(_, held)| held)
     }
 

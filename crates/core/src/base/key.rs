@@ -1,6 +1,6 @@
 //! Keys: a record kind and the bytes of an id, totally ordered across all kinds.
 //!
-//! Entry keys are the user's bytes. The other kinds use their id's text: `net`, `net/0`,
+//! Entry keys are the user's bytes. The other kinds use their id's text: `net`, `net/0`, `set/acme`,
 //! `net/0->net/1`, `pool/17`. [`Key::id`] parses the id; no other code should parse the bytes of a
 //! key.
 
@@ -9,20 +9,25 @@ use std::{borrow::Cow, fmt, ops::Bound};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-pub use crate::store::kind::{Kind, UnknownKind};
 use crate::{
     allocations::pool::{Allocation, Pool},
     base::{
         id::{MemberId, Serial, SessionId},
         name::Name,
+        partition::parse_index,
     },
     cluster::alert::{Alert, AlertId},
     connections::connection::{Connection, ConnectionStatus},
     dataflow::throughput::Throughput,
+    registry::set::Set,
     store::{
         kind::{RecordId, RecordValue},
         record::{KeptReply, Load, Member, Network, Partition, Session, Window, Worker},
     },
+};
+pub use crate::{
+    base::partition::PartitionId,
+    store::kind::{Kind, UnknownKind},
 };
 
 /// The key of one record.
@@ -134,6 +139,12 @@ impl Key {
         Self::of::<Network>(name)
     }
 
+    /// A set's key.
+    #[must_use]
+    pub fn set(name: &Name) -> Self {
+        Self::of::<Set>(name)
+    }
+
     /// A partition's key.
     #[must_use]
     pub fn partition(id: &PartitionId) -> Self {
@@ -177,51 +188,6 @@ impl fmt::Display for Key {
     }
 }
 
-/// The id of a partition: `net/0`.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct PartitionId {
-    /// The network.
-    pub network: Name,
-    /// The number within the network, from 0.
-    pub index: u32,
-}
-
-impl fmt::Display for PartitionId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.network, self.index)
-    }
-}
-
-impl PartitionId {
-    /// Parses `net/0`. Returns `None` if `text` is invalid or not in canonical form.
-    #[must_use]
-    pub fn parse(text: &str) -> Option<Self> {
-        Self::from_bytes(text.as_bytes())
-    }
-
-    fn from_bytes(text: &[u8]) -> Option<Self> {
-        let (network, index) = split_at_last(text, b'/')?;
-        Some(Self { index: parse_index(index)?, network: Name::from_bytes(network)? })
-    }
-
-    /// Returns `prefix`, followed by the id's text.
-    pub(crate) fn key_after(&self, prefix: &str) -> Bytes {
-        let mut digits = itoa::Buffer::new();
-        let index = digits.format(self.index).as_bytes();
-        concat(&[prefix.as_bytes(), self.network.as_bytes(), b"/", index])
-    }
-}
-
-/// Parses a partition's number, which has no sign and no leading zero.
-fn parse_index(text: &[u8]) -> Option<u32> {
-    if matches!(text, [] | [b'0', _, ..]) {
-        return None;
-    }
-    text.iter().try_fold(0_u32, |number, digit| {
-        number.checked_mul(10)?.checked_add(char::from(*digit).to_digit(10)?)
-    })
-}
-
 /// Returns the bytes before and after the last separator.
 pub(crate) fn split_at_last(text: &[u8], separator: u8) -> Option<(&[u8], &[u8])> {
     let at = text.iter().rposition(|byte| *byte == separator)?;
@@ -231,16 +197,6 @@ pub(crate) fn split_at_last(text: &[u8], separator: u8) -> Option<(&[u8], &[u8])
 /// Builds the bytes of a key with one allocation and no formatter, since every lookup by id does it.
 pub(crate) fn concat(parts: &[&[u8]]) -> Bytes {
     parts.concat().into()
-}
-
-impl RecordId for PartitionId {
-    fn from_key(bytes: &Bytes) -> Option<Self> {
-        Self::from_bytes(bytes)
-    }
-
-    fn to_key(&self) -> Bytes {
-        self.key_after("")
-    }
 }
 
 impl RecordId for ConnectionId {
@@ -319,7 +275,8 @@ impl AllocationId {
 }
 
 /// The subject of a load: a worker name, a partition id, a connection id, or `allocation:` followed
-/// by an allocation id. These are unambiguous because names contain neither slash nor colon.
+/// by an allocation id. These are unambiguous because the names of workers, sets and networks contain neither slash nor
+/// colon, and no partition has the id of a connection.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum LoadId {
     /// A worker.
@@ -353,8 +310,8 @@ impl LoadId {
         if let Some(id) = text.strip_prefix(Self::ALLOCATION) {
             return AllocationId::parse(id).map(Self::Allocation);
         }
-        if text.contains("->") {
-            return ConnectionId::parse(text).map(Self::Connection);
+        if let Some(id) = ConnectionId::parse(text) {
+            return Some(Self::Connection(id));
         }
         if text.contains('/') {
             return PartitionId::parse(text).map(Self::Partition);
@@ -385,7 +342,7 @@ impl ConnectionId {
     /// Returns the sending and the receiving partition.
     #[must_use]
     pub fn ends(&self) -> [PartitionId; 2] {
-        [self.from, self.to].map(|index| PartitionId { network: self.network.clone(), index })
+        [self.from, self.to].map(|index| PartitionId::new(self.network.clone(), index))
     }
 
     /// Parses `net/0->net/1`. Returns `None` if `text` is invalid or not in canonical form.
@@ -394,10 +351,10 @@ impl ConnectionId {
         Self::from_bytes(text.as_bytes())
     }
 
-    fn from_bytes(text: &[u8]) -> Option<Self> {
+    pub(crate) fn from_bytes(text: &[u8]) -> Option<Self> {
         let (from, to) = split_at_last(text, b'>')?;
-        let PartitionId { network, index: from } =
-            PartitionId::from_bytes(from.strip_suffix(b"-")?)?;
+        let (network, from) = split_at_last(from.strip_suffix(b"-")?, b'/')?;
+        let (from, network) = (parse_index(from)?, Name::from_bytes(network)?);
         let to = parse_index(to.strip_prefix(network.as_bytes())?.strip_prefix(b"/")?)?;
         Some(Self { network, from, to })
     }
@@ -532,8 +489,5 @@ fn keys_of_partitions_and_connections_are_their_canonical_text() {
     }
     for text in ["a/01->a/1", "a/1->a/+1", "a/1>a/2", "a/1->ab/2", "a/->a/1", "a/1->a/00"] {
         assert_eq!(ConnectionId::parse(text), None, "{text}");
-    }
-    for text in ["a/4294967296", "a/-1", "a/1 ", "a/b/1", "/1", "a/", "\u{e9}/1", "a/\u{661}"] {
-        assert_eq!(PartitionId::parse(text), None, "{text}");
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    registry::{component::COMPONENT_LABEL, network::COMPONENT_BYTES_MAX},
+    dataflow::network::COMPONENT_BYTES_MAX, registry::component::COMPONENT_LABEL,
     store::rejection::Rejection,
 };
 

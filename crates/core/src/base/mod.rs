@@ -41,6 +41,7 @@ pub mod key;
 pub mod label;
 pub mod level;
 pub mod name;
+pub mod partition;
 pub mod resources;
 pub(crate) mod text;
 pub mod text_file;

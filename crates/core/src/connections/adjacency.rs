@@ -51,9 +51,9 @@ impl Adjacency {
     }
 
     fn ends(&self, id: &PartitionId) -> impl Iterator<Item = &End> {
-        let first = End { partition: id.index, receives: false, peer: 0 };
+        let first = End { partition: id.index(), receives: false, peer: 0 };
         let later = self.0.get(&id.network).into_iter().flat_map(move |it| it.range(first..));
-        later.take_while(|it| it.partition == id.index)
+        later.take_while(|it| it.partition == id.index())
     }
 }
 
@@ -70,7 +70,7 @@ impl State {
     /// Returns a partition's outgoing connections in key order, followed by its incoming ones.
     pub fn connections_of(&self, id: &PartitionId) -> Vec<ConnectionId> {
         let mut all: Vec<_> = self.adjacency.of(id).collect();
-        let outgoing = all.partition_point(|it| it.from == id.index);
+        let outgoing = all.partition_point(|it| it.from == id.index());
         all[..outgoing].sort_by_cached_key(Key::connection);
         all
     }

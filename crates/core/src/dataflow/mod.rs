@@ -27,11 +27,12 @@
 //! This folder must not know how messages are sent or processed, or how the leader decides to
 //! scale.
 //!
-//! `definition` has the options and their validation. `deployment` names the entries through which
+//! `network` validates a spec, and checks the partitions that it is divided into. `definition` has the options and their validation. `deployment` names the entries through which
 //! the leader and the workers coordinate a change or a pause of a running network.
 
 pub(crate) mod apply;
 pub mod definition;
 pub(crate) mod deployment;
+pub mod network;
 pub(crate) mod shard;
 pub(crate) mod throughput;

@@ -68,3 +68,10 @@ fn usage_is_grouped_by_the_next_segment() {
         assert_eq!(usage_prefix(key.as_bytes(), skipped), prefix.as_bytes());
     }
 }
+
+/// Returns the key of the entry that holds a network's options, which are not part of its spec:
+/// scaling and worker configuration.
+#[must_use]
+pub fn options_key(network: &Name) -> String {
+    network_key(&network, "options")
+}

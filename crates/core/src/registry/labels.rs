@@ -1,12 +1,15 @@
 //! The networks that a worker serves, declared by labels such as `quorate.serves:orders=yes`.
 //!
-//! A worker without such labels serves any network.
+//! A worker without such labels serves any network. A set is served only by its own workers.
 
 use std::{collections::BTreeMap, ops::Bound};
 
 use crate::{
-    base::{level::WITH_POLICIES, name::Name},
-    registry::{component::COMPONENT_LABEL, shard_set},
+    base::{key::Key, level::WITH_POLICIES, name::Name},
+    registry::{
+        component::COMPONENT_LABEL,
+        set::{Set, ShardSet, workers},
+    },
     store::{record::Worker, state::State},
 };
 
@@ -24,7 +27,7 @@ pub fn network_label(network: &Name) -> String {
 /// workers of one service agree on them.
 #[must_use]
 pub fn service_labels(worker: &Worker) -> Vec<&str> {
-    let prefixes = [COMPONENT_LABEL, NETWORK_LABEL, shard_set::LABEL_PREFIX];
+    let prefixes = [COMPONENT_LABEL, NETWORK_LABEL, workers::LABEL_PREFIX];
     let names = worker.labels.keys().map(String::as_str);
     names.filter(|name| prefixes.iter().any(|prefix| name.starts_with(prefix))).collect()
 }
@@ -36,9 +39,12 @@ pub fn names_networks(labels: &BTreeMap<String, String>) -> bool {
     next.is_some_and(|(name, _)| name.starts_with(NETWORK_LABEL))
 }
 
-/// Returns whether a worker accepts partitions of `network`.
+/// Returns whether a worker accepts partitions of a set or network.
 #[must_use]
 pub fn serves(state: &State, worker: &Worker, network: &Name) -> bool {
+    if let Some(set) = state.value::<Set>(&Key::set(network)) {
+        return ShardSet::of_record(network, set).admits(worker);
+    }
     state.level() < WITH_POLICIES
         || !names_networks(&worker.labels)
         || worker.labels.contains_key(&network_label(network))

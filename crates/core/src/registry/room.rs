@@ -26,7 +26,7 @@ use crate::{
         level::{WITH_ROOM, too_low},
         name::Name,
     },
-    dataflow::definition::{Spread, ownership::ownership_options},
+    registry::options::{Spread, ownership_options},
     store::{
         record::{Network, Owner, Partition, PartitionState, Worker, WorkerState},
         rejection::Rejection,

@@ -16,8 +16,11 @@ use crate::{
         level::WITH_REPLICAS,
         name::Name,
     },
-    dataflow::definition::{OwnershipOptions, ownership::ownership_options},
-    registry::{labels::serves, policy::is_stopping},
+    registry::{
+        labels::serves,
+        options::{OwnershipOptions, ownership_options},
+        policy::is_stopping,
+    },
     store::{
         record::{Partition, PlacedProcess, Worker, WorkerState},
         state::State,
@@ -155,7 +158,7 @@ pub(crate) fn successor<'a>(
     partition: &Partition,
 ) -> Option<&'a Name> {
     let (ready, owner) = (promotable(state, id), state.worker(&partition.owner.as_ref()?.worker)?);
-    let any = (id.index as usize).checked_rem(ready.len()).map(|at| ready[at]);
+    let any = (id.fingerprint() as usize).checked_rem(ready.len()).map(|at| ready[at]);
     let target = ready.into_iter().find(|it| Some(*it) == partition.target.as_ref());
     target.or(any.filter(|_| owner.state == WorkerState::Draining))
 }

@@ -8,7 +8,10 @@ use std::borrow::Cow;
 use bytes::Bytes;
 
 use crate::{
-    base::{key::Key, name::Name},
+    base::{
+        key::{Key, KeyRange},
+        name::Name,
+    },
     connections::connection::ConnectionState,
     store::{
         key_map::KeyMap,
@@ -41,6 +44,16 @@ impl Unsettled {
 pub fn unsettled<T: RecordValue>(state: &State) -> impl Iterator<Item = Found<'_, T>> {
     let keys = state.in_use.unsettled.0.iter_from(&Key { kind: T::KIND, bytes: Bytes::new() });
     keys.take_while(|(key, ())| key.kind == T::KIND).filter_map(|(key, ())| find(state, key))
+}
+
+/// Returns the partitions of one set or network that are unowned, moving or deleted.
+pub(crate) fn unsettled_in<'a>(
+    state: &'a State,
+    network: &Name,
+) -> impl Iterator<Item = &'a Partition> + use<'a> {
+    let range = KeyRange::in_network(Partition::KIND, network);
+    let keys = state.in_use.unsettled.0.iter_from(&range.first());
+    keys.take_while(move |(key, ())| range.contains(key)).filter_map(|(key, ())| state.value(key))
 }
 
 /// Returns the partitions that a worker owns, including those being released, in key order.

@@ -31,9 +31,12 @@ use crate::{
         connection::{ConnectionReport, ConnectionStep},
         link::LinkCommand,
     },
-    dataflow::{apply::definition::DefineNetwork, throughput::Throughput},
+    dataflow::{
+        apply::definition::DefineNetwork, network::described::DescribedPartitions,
+        throughput::Throughput,
+    },
     keys::{etcd::EtcdCommand, expiry::ExpiryCommand},
-    registry::{described::DescribedPartitions, plan::Basis, policy::PolicyCommand},
+    registry::{plan::Basis, policy::PolicyCommand, set::SetCommand},
     sessions::apply::eviction::Eviction,
     store::record::{Load, NetworkSpec, Owner, Record},
 };
@@ -268,6 +271,8 @@ pub enum Command {
         /// A label that identifies the client. May be empty.
         label: String,
     },
+    /// Creates, changes or deletes a shard set.
+    Set(SetCommand),
 }
 
 /// A network whose partitions the leader splits or merges.

@@ -266,15 +266,15 @@ pub struct ProcessEdge {
     pub rate: u64,
 }
 
-/// Processes of one network that run together on one worker.
+/// A part of the work that one worker owns: a shard of a set, or processes of a network that run together.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Partition {
-    /// The processes, sorted by id. Never empty.
+    /// The processes, sorted by id. Empty exactly in a shard of a [`Set`](crate::Set).
     pub processes: Vec<PlacedProcess>,
     /// The total resources that the processes need, including their parallelism.
     pub demand: Resources,
     /// The declared load: the [`Resources::dominant_share_ppm`] of the network's demand at minimum
-    /// parallelism, so that scaling one process changes no other partition.
+    /// parallelism, so that scaling one process changes no other partition. 0 in a set.
     pub load_ppm: u64,
     /// The current owner, if any.
     pub owner: Option<Owner>,

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! Network       net
-//! Partition     net/0
+//! Partition     net/0, set/acme
 //! Connection    net/0->net/1
 //! ```
 //!
@@ -11,7 +11,7 @@
 
 use crate::{
     base::{
-        key::{Key, KeyRange, PartitionId},
+        key::{ConnectionId, Key, KeyRange, PartitionId},
         name::Name,
     },
     store::kind::Kind,
@@ -43,10 +43,7 @@ impl Place {
         match self {
             Self::Network => false,
             // A load has the key of a partition or of a connection.
-            Self::Partition | Self::Connection => match key.windows(2).position(|it| it == b"->") {
-                Some(at) => names(&key[..at], partition) || names(&key[at + 2..], partition),
-                None => names(key, partition),
-            },
+            Self::Partition | Self::Connection => partition.is(key) || has_end(key, partition),
         }
     }
 
@@ -61,11 +58,9 @@ impl Place {
     }
 }
 
-/// Whether the text is this partition's id.
-fn names(text: &[u8], partition: &PartitionId) -> bool {
-    let index = text
-        .strip_prefix(partition.network.as_bytes())
-        .and_then(|rest| rest.strip_prefix(b"/"))
-        .and_then(|digits| std::str::from_utf8(digits).ok()?.parse().ok());
-    index == Some(partition.index)
+/// Returns whether the key is that of a connection from or to `partition`. The name of another partition may contain an arrow too.
+fn has_end(key: &[u8], partition: &PartitionId) -> bool {
+    let Some(at) = key.windows(2).position(|it| it == b"->") else { return false };
+    (partition.is(&key[..at]) || partition.is(&key[at + 2..]))
+        && ConnectionId::from_bytes(key).is_some()
 }

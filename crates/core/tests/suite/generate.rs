@@ -8,7 +8,7 @@ use quorate_core::{
     Applied, ApplyNetwork, Call, ClusterId, Command, ConnectionPolicy, Identity, Key, KeyRange,
     Kind, Level, Name, NetworkSpec, Operation, Origin, Parallelism, PartitionId, PartitionPolicy,
     Precondition, Process, ProcessEdge, Record, Request, Resources, RestoreEpoch, Revision, Serial,
-    Stamp, State, Test, Transaction, apply_request, digest, registry::constraint,
+    Stamp, State, Test, Transaction, apply_request, dataflow::network::constraint, digest,
 };
 
 use crate::{
@@ -142,7 +142,7 @@ fn prelude() -> Vec<Step> {
         connection: quorate_core::ConnectionPolicy::default(),
     };
     let network = Action::Network { name: name("n"), spec, seeds: vec![1; 8], stale: false };
-    let ids = (0..2).map(|index| PartitionId { network: name("n"), index }).collect();
+    let ids = (0..2).map(|index| PartitionId::new(name("n"), index)).collect();
     let session = |act| Action::Session(act, 0);
     let ask = |tenant, partition| {
         let amount = [(name(Resources::CPU_MILLIS), 3)].into_iter().collect();

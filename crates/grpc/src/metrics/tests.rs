@@ -217,7 +217,7 @@ fn workers_and_what_they_own_are_counted_by_state() {
         }));
         Owner { worker: name(worker), session }
     });
-    let partition = PartitionId { network: name("one"), index: 1 };
+    let partition = PartitionId::new(name("one"), 1);
     let grants = vec![Grant { partition, owner: workers[0].clone() }];
     run(Command::AssignPartitions { grants });
     run(Command::CloseSession { id: workers[1].session });

@@ -81,7 +81,7 @@ impl ConnectionRow {
     /// Builds the row of a connection whose status is unknown.
     #[must_use]
     pub fn new(id: &ConnectionId, connection: &Connection) -> Self {
-        let end = |index| PartitionId { network: id.network.clone(), index }.to_string();
+        let end = |index| PartitionId::new(id.network.clone(), index).to_string();
         Self {
             id: id.to_string(),
             network: id.network.to_string(),

@@ -43,6 +43,13 @@ pub fn record_value(key: &Key, record: &Record) -> Value {
         TypedRecord::Throughput(_, throughput) => {
             json!({ "partition": text, "processes": throughput.processes })
         }
+        TypedRecord::Set(_, set) => json!({
+            "name": text,
+            "named": set.is_named,
+            "count": (!set.is_named).then_some(set.count),
+            "initial_count": (!set.is_named).then_some(set.initial_count),
+            "options": set.ownership,
+        }),
         TypedRecord::Described(_, described) => {
             json!({ "network": text, "partitions": described.count, "shares": described.shares })
         }

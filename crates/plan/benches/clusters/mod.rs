@@ -45,8 +45,7 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Partitions need 50 to 150; workers give half as much again as all need.
     pub(crate) fn new(workers: u32, partitions: u32, draw: &mut Draw) -> Self {
-        let id =
-            |at: u32| PartitionId { network: name(&format!("n{:04}", at / 100)), index: at % 100 };
+        let id = |at: u32| PartitionId::new(name(&format!("n{:04}", at / 100)), at % 100);
         let mut partition =
             |at: u32| PartitionSpec::new(id(at), Revision(1), cpu(50 + draw.below(101)));
         let edges = (0..partitions).flat_map(|at| [(at, at + 1), (at, at + 2)]);

@@ -41,7 +41,7 @@
 
 use quorate_core::{
     Name,
-    registry::constraint::{self, Conflict},
+    dataflow::network::constraint::{self, Conflict},
 };
 
 use crate::partitioning::{

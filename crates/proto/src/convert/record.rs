@@ -114,6 +114,7 @@ fn value(key: &Key, record: &Record) -> v1::record::Value {
         }),
         TypedRecord::Load(_, load) => Value::Load(v1::Load { load_ppm: load.load_ppm }),
         TypedRecord::Throughput(_, throughput) => Value::Throughput(throughput.into()),
+        TypedRecord::Set(_, set) => Value::Set(set.into()),
         TypedRecord::Described(_, described) => Value::Described(v1::DescribedPartitions {
             count: described.count,
             shares: described.shares.clone(),
@@ -215,6 +216,7 @@ fn read_value(
         Value::Throughput(throughput) => {
             Record::Throughput(Arc::new(throughput.try_into().within("throughput")?))
         }
+        Value::Set(set) => Record::Set(Arc::new(set.into())),
         Value::Described(v1::DescribedPartitions { count, shares }) => {
             Record::Described(Arc::new(DescribedPartitions { count, shares }))
         }
@@ -340,7 +342,7 @@ fn partition_message(id: &PartitionId, partition: &Partition) -> v1::Partition {
     let owner = partition.owner.as_ref();
     v1::Partition {
         network: id.network.as_str().to_owned(),
-        index: id.index,
+        index: id.index(),
         processes: partition.processes.iter().map(placed_message).collect(),
         demand: Some((&partition.demand).into()),
         load_ppm: partition.load_ppm,
@@ -358,7 +360,7 @@ fn read_partition(key: &Key, message: v1::Partition) -> Result<Partition, Conver
     let id = key
         .as_partition()
         .ok_or_else(|| ConvertError::new("", "the key is not a partition id such as net/0"))?;
-    if (message.network.as_str(), message.index) != (id.network.as_str(), id.index) {
+    if (message.network.as_str(), message.index) != (id.network.as_str(), id.index()) {
         return Err(ConvertError::new("network", format!("does not match the key {id}")));
     }
     let state = decode_enum(message.state, PartitionState::from_number).within("state")?;

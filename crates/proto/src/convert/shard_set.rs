@@ -1,6 +1,6 @@
-//! Conversions of the options of shard sets.
+//! Conversions of shard sets and their options.
 
-use quorate_core::ShardSetOptions;
+use quorate_core::{Set, ShardSetOptions};
 
 use crate::v1;
 
@@ -23,5 +23,35 @@ impl From<v1::ShardSetOptions> for ShardSetOptions {
         options.release_deadline_ms = message.release_deadline_ms;
         options.standbys = message.standbys;
         options
+    }
+}
+
+impl From<&Set> for v1::Set {
+    fn from(set: &Set) -> Self {
+        Self {
+            named: set.is_named,
+            initial_count: set.initial_count,
+            count: set.count,
+            resized: set.is_resized,
+            restart_grace_ms: set.ownership.restart_grace_ms,
+            warm_up_ms: set.ownership.warm_up_ms,
+            release_deadline_ms: set.ownership.release_deadline_ms,
+            standbys: set.ownership.standbys,
+        }
+    }
+}
+
+impl From<v1::Set> for Set {
+    fn from(message: v1::Set) -> Self {
+        let mut set = Self::default();
+        set.is_named = message.named;
+        set.initial_count = message.initial_count;
+        set.count = message.count;
+        set.is_resized = message.resized;
+        set.ownership.restart_grace_ms = message.restart_grace_ms;
+        set.ownership.warm_up_ms = message.warm_up_ms;
+        set.ownership.release_deadline_ms = message.release_deadline_ms;
+        set.ownership.standbys = message.standbys;
+        set
     }
 }

@@ -12,7 +12,7 @@ use quorate_core::{
 use quorate_proto::{ConvertError, convert::plan::explanation, v1};
 
 fn id(index: u32) -> PartitionId {
-    PartitionId { network: name("net"), index }
+    PartitionId::new(name("net"), index)
 }
 
 fn reasons() -> [MoveReason; 8] {

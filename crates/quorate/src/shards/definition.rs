@@ -8,7 +8,7 @@ pub(super) use quorate_core::internal::shard_set::{
 use quorate_core::{
     Name, PlacedProcess, RecordValue as _, Rejection, SessionId, ShardSetOptions,
     internal::{
-        shard_set::{SHARDS_MAX, shard_number},
+        shard_set::{SHARDS_MAX, former},
         validate_options,
     },
     streams::view::Route,
@@ -24,7 +24,7 @@ pub(super) fn define(name: &str, count: u32) -> Result<Definition, Error> {
 /// Returns the shard numbers of a partition's processes. There is one, unless an operator merged
 /// partitions.
 pub(super) fn numbers(processes: &[PlacedProcess]) -> impl Iterator<Item = u32> {
-    processes.iter().filter_map(|it| shard_number(&it.id))
+    former::shards(processes)
 }
 
 /// Returns whether a partition belongs to this set, and not to a later one with the same name.
@@ -66,7 +66,7 @@ pub(super) async fn find(
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(error.into()),
     };
-    let Some(found) = Definition::of(name, &network.spec) else {
+    let Some(found) = former::of(name, &network.spec) else {
         return Err(Error::Invalid(format!("the network {name} exists and is not a shard set")));
     };
     if !count.is_multiple_of(found.initial_count) || (*count > found.count && !copy.is_resizable) {

@@ -91,7 +91,7 @@ impl Map {
             let remote =
                 route.and_then(destination).filter(|it| Some(&it.worker) != self.own.as_ref());
             let parent =
-                route.filter(|it| it.served_by != it.partition).map(|it| it.served_by.index);
+                route.filter(|it| it.served_by != it.partition).map(|it| it.served_by.index());
             self.table.set_remote(number, remote.map(|it| it.address.as_str().into()));
             self.table.set_parent(number, parent);
         }

@@ -42,7 +42,7 @@ struct Shared {
 }
 
 pub(crate) fn partition(shard: u32) -> PartitionId {
-    PartitionId { network: name(SET), index: shard }
+    PartitionId::new(name(SET), shard)
 }
 
 impl World {

@@ -35,7 +35,7 @@ fn placed(state: &State, name: &Name) -> BTreeMap<Name, u32> {
         let Record::Partition(partition) = &record.value else { panic!("{record:?}") };
         assert!(!partition.processes.is_empty(), "{id}");
         for process in &partition.processes {
-            let twice = placed.insert(process.id.clone(), id.index);
+            let twice = placed.insert(process.id.clone(), id.index());
             assert_eq!(twice, None, "{} is in two partitions", process.id);
         }
     }

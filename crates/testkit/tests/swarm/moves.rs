@@ -55,7 +55,7 @@ impl Moves {
     }
 
     pub(crate) fn order(&mut self, id: &PartitionId) {
-        self.shards.entry(id.index).or_default().is_ordered = true;
+        self.shards.entry(id.index()).or_default().is_ordered = true;
     }
 
     /// The operator drains a worker while another can take its shards.
@@ -103,7 +103,7 @@ impl Moves {
             };
         }
         for (id, _, status) in changes::<PartitionStatus>(event).filter(|it| is_shard(&it.0)) {
-            let shard = self.shards.entry(id.index).or_default();
+            let shard = self.shards.entry(id.index()).or_default();
             // A worker that stops must give up its shards, whether or not it can save them.
             let stays =
                 |worker: &Name| self.active.contains(worker) || self.drained.contains(worker);
@@ -116,7 +116,7 @@ impl Moves {
         }
         for (id, _, partition) in changes::<Partition>(event).filter(|it| is_shard(&it.0)) {
             let partition = partition.unwrap();
-            let shard = self.shards.entry(id.index).or_default();
+            let shard = self.shards.entry(id.index()).or_default();
             if shard.is_assigned && partition.state == PartitionState::Releasing {
                 let owner = &partition.owner.as_ref().unwrap().worker;
                 let is_ordered = std::mem::take(&mut shard.is_ordered);
@@ -131,14 +131,14 @@ impl Moves {
             shard.is_assigned = partition.state == PartitionState::Assigned;
         }
         for (id, _, status) in changes::<PartitionStatus>(event).filter(|it| is_shard(&it.0)) {
-            let shard = self.shards.get_mut(&id.index).unwrap();
+            let shard = self.shards.get_mut(&id.index()).unwrap();
             shard.is_loaded = status.is_some_and(|it| it.state == OwnerState::Serving);
         }
         for (id, before, after) in changes::<Replicas>(event).filter(|it| is_shard(&it.0)) {
             let Some(after) = after else { continue };
             let parent = before.and_then(|it| it.parent).filter(|_| after.parent.is_none());
             let taken_by = parent.and_then(|parent| self.shards[&parent].taken_by);
-            let shard = self.shards.get_mut(&id.index).unwrap();
+            let shard = self.shards.get_mut(&id.index()).unwrap();
             shard.taken_by = taken_by.or(shard.taken_by);
             shard.count = after.shard_counts.last().copied();
         }

@@ -159,7 +159,7 @@ impl Operator {
         let world = &self.world;
         let Some(callback) = world.pick(&world.plan.callbacks) else { return };
         let Some(fault) = world.pick(&world.plan.faults) else { return };
-        let shard = Scope::Shard(world.pick(&self.shards()).unwrap().index);
+        let shard = Scope::Shard(world.pick(&self.shards()).unwrap().index());
         let run = Scope::Run(world.pick(&self.running()).unwrap().run);
         let scope = world.pick(&[shard, run, Scope::All]).unwrap();
         let soon = Some(Instant::now() + world.duration(1_000..30_000));
@@ -201,7 +201,7 @@ impl Operator {
             }
             Action::GiveBack => {
                 let Some(shards) = copy.shards.get() else { return };
-                let Some(guard) = shards.router().guard(shard.index) else { return };
+                let Some(guard) = shards.router().guard(shard.index()) else { return };
                 let memory = shards.state(&guard).as_ref().unwrap().memory;
                 world.oracle.lock().memories[memory].given_back_at.get_or_insert(now);
                 guard.give_back("planted");
@@ -428,7 +428,7 @@ impl Operator {
         let view = self.cluster.nodes().next().unwrap().coordinator().view();
         let mut claims = Vec::new();
         for (id, status) in view.state.all_in::<PartitionStatus>(&name(SET)) {
-            let is_served = self.copies.iter().any(|it| it.routes(id.index));
+            let is_served = self.copies.iter().any(|it| it.routes(id.index()));
             if status.state == OwnerState::Serving && !is_served {
                 claims.push(format!("{id} is listed as serving on {:?}", status.worker));
             }

@@ -147,7 +147,7 @@ impl Directory {
     }
 
     pub(crate) fn has_partition(&self, id: &PartitionId) -> bool {
-        self.networks.get(&id.network).is_some_and(|it| it.partitions.contains_key(&id.index))
+        self.networks.get(&id.network).is_some_and(|it| it.partitions.contains_key(&id.index()))
     }
 
     /// Returns whether any worker is draining a partition of the network.
@@ -162,7 +162,7 @@ impl Directory {
     pub(crate) fn requirement(&self, id: &PartitionId) -> Option<Option<(&Name, &Resources)>> {
         let view = self.networks.get(&id.network)?;
         let (waits, demand) =
-            (view.options.as_ref()?.wait_for_grant, &view.partitions.get(&id.index)?.demand);
+            (view.options.as_ref()?.wait_for_grant, &view.partitions.get(&id.index())?.demand);
         let pool = view.network.as_ref()?.spec.policy.pool.as_ref();
         Some(pool.filter(|_| waits && !demand.is_empty()).map(|pool| (pool, demand)))
     }
@@ -171,7 +171,7 @@ impl Directory {
     pub(crate) fn is_placed(&self, name: &ProcessName, partition: &PartitionId) -> bool {
         self.networks
             .get(&name.network)
-            .is_some_and(|it| it.places.get(&name.process) == Some(&partition.index))
+            .is_some_and(|it| it.places.get(&name.process) == Some(&partition.index()))
     }
 
     /// Returns the processes that a process sends to, with the workers that own them.
@@ -195,7 +195,7 @@ impl Directory {
             setup: self.setup(name)?,
             needs: view.needs(&name.process)?,
             instances: placed.parallelism,
-            partition: PartitionId { network: name.network.clone(), index: place },
+            partition: PartitionId::new(name.network.clone(), place),
             is_elsewhere: view.is_elsewhere(&name.process, own),
             wiring: view.wiring(&name.network, &name.process, placed.parallelism, partition),
         })
@@ -244,11 +244,11 @@ impl NetworkView {
         if let Some(id) = key.as_partition() {
             let before = match current {
                 Some(Record::Partition(partition)) => {
-                    self.partitions.insert(id.index, partition.clone())
+                    self.partitions.insert(id.index(), partition.clone())
                 }
-                _ => self.partitions.remove(&id.index),
+                _ => self.partitions.remove(&id.index()),
             };
-            self.place(id.index, before.as_deref());
+            self.place(id.index(), before.as_deref());
         } else if let Some(ConnectionId { from, to, .. }) = key.id::<Connection>() {
             match current {
                 Some(Record::Connection(connection)) => {

@@ -193,7 +193,7 @@ mod tests {
             arrived: 0,
             sent: vec![edge],
         };
-        let partition = PartitionId { network: name("net"), index: 0 };
+        let partition = PartitionId::new(name("net"), 0);
         let busy_us = 1_000 * handled;
         [(full, Sample { partition, instances, busy_us, held_us, stats })].into()
     }

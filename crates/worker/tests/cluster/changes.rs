@@ -130,7 +130,7 @@ enum Change {
 impl Cluster {
     async fn change(&mut self, change: Change) {
         let client = self.client.clone();
-        let partition = |index| PartitionId { network: name("net"), index };
+        let partition = |index| PartitionId::new(name("net"), index);
         match change {
             Change::Kill => self.kill("w1").await,
             Change::Start => self.worker("w4", components()),

@@ -75,7 +75,7 @@ async fn counts_are_exact_though_workers_die_and_partitions_move() {
     reach(&cluster, 2).await;
     cluster.worker("w3", components());
     reach(&cluster, 3).await;
-    let partitions = [0, 1].map(|index| quorate_core::PartitionId { network: name("net"), index });
+    let partitions = [0, 1].map(|index| quorate_core::PartitionId::new(name("net"), index));
     let moved = async || cluster.client.move_partitions(partitions.to_vec(), None).await.is_ok();
     until("w3 has registered, so the move is accepted", moved).await;
     reach(&cluster, 4).await;

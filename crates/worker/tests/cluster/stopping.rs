@@ -119,7 +119,7 @@ async fn a_blocking_call_that_outlasts_a_move_keeps_its_result() {
     let caller = caller(&cluster).await;
     let sending = caller.send("", "block").await.unwrap();
     calls.reaches("block", 1).await;
-    let partition = PartitionId { network: name("net"), index: 0 };
+    let partition = PartitionId::new(name("net"), 0);
     cluster.client.move_partitions(vec![partition], None).await.unwrap();
     calls.release_late().await;
     sending.finished().await.unwrap();

@@ -190,7 +190,7 @@ async fn changes(bench: Arc<Bench>, seed: u64, stop: CancellationToken) {
             }
             _ => {
                 let index = rng.random_range(0..3);
-                let partition = PartitionId { network: name(NETWORK), index };
+                let partition = PartitionId::new(name(NETWORK), index);
                 let _ = client.move_partitions(vec![partition], None).await;
             }
         }

@@ -76,7 +76,7 @@ async fn serve(program: SimProgram, own: Name, mut cut: Option<watch::Receiver<C
 }
 
 fn owner(state: &State, index: u32) -> Option<Name> {
-    Some(state.partition(&PartitionId { network: name("n"), index })?.owner.clone()?.worker)
+    Some(state.partition(&PartitionId::new(name("n"), index))?.owner.clone()?.worker)
 }
 
 impl Fleet {

@@ -46,7 +46,9 @@ async fn of_concurrent_creations_one_wins_and_only_those_with_its_count_succeed(
     assert_eq!(creations, 1);
 
     // A released library applies the same network.
-    let spec = ShardSet::new("carts", set.count).unwrap().spec();
+    let spec = quorate_core::internal::shard_set::former::spec(
+        &ShardSet::new("carts", set.count).unwrap(),
+    );
     let applied = cluster.client().apply_network(&name("carts"), spec).await.unwrap();
     assert_eq!(applied.value.outcome, ApplyOutcome::Unchanged);
 }

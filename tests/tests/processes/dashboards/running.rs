@@ -123,7 +123,7 @@ async fn happen(node: &Node) -> Result<()> {
     done(node, Command::PutPool { name: name("pool"), pool }).await?;
     done(node, Command::CloseSession { id: lost }).await?;
     until_state(node, "an alert", |state| state.records_of(Kind::Alert).next().is_some()).await?;
-    let partition = PartitionId { network: name("net"), index: 0 };
+    let partition = PartitionId::new(name("net"), 0);
     let loads = vec![(LoadId::Partition(partition), Load { load_ppm: 500_000 })];
     done(node, Command::ReportLoads { loads }).await.map(drop)
 }

@@ -14,8 +14,8 @@ use quorate_core::{
         amount::{self, InvalidAmount},
         duration,
     },
+    dataflow::network::RESOURCES_MAX,
     internal::parse_bytes,
-    registry::network::RESOURCES_MAX,
 };
 
 use super::document::{Node, Value};

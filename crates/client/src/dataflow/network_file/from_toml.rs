@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 use quorate_core::{
     ConnectionPolicy, Name, NetworkSpec, Parallelism, PartitionPolicy, Process, Resources,
     base::label::{LABEL_BYTES_MAX, LABELS_MAX},
+    dataflow::network::{COMPONENT_BYTES_MAX, PARALLELISM_MAX},
     internal::{
         ATTEMPTS_MAX, SCALE_TARGET_PPM_MAX, SHARDS_MAX, STATE_TTL_MS_MAX, TIMEOUT_MS_MAX,
         policy::HOLD_MS_MAX, replicas::STANDBYS_MAX, validate_config,
     },
-    registry::network::{COMPONENT_BYTES_MAX, PARALLELISM_MAX},
 };
 
 use super::{

@@ -13,7 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
-    Name, NetworkSpec, PartitionPolicy, Process, Resources, registry::network::COMPONENT_BYTES_MAX,
+    Name, NetworkSpec, PartitionPolicy, Process, Resources, dataflow::network::COMPONENT_BYTES_MAX,
 };
 
 use super::{

@@ -239,7 +239,7 @@ async fn a_release_pauses_between_retries_and_fails_on_another_cluster() {
         Step::Answer(v1::ResponseHeader { cluster_id: 0xc2, restore_epoch: 1, ..header(6) });
     let one = Coordinator::new([broken(), broken(), Step::Answer(header(5)), restored]);
     let client = without_deduplication(&[one.endpoint()]);
-    let id = PartitionId { network: Name::new("net").unwrap(), index: 0 };
+    let id = PartitionId::new(Name::new("net").unwrap(), 0);
     let epoch = Epoch { restore: RestoreEpoch(0), revision: Revision(3) };
     let started = Instant::now();
     client.release_for_certain(&id, epoch).await.unwrap();

@@ -119,7 +119,7 @@ async fn workers_run_the_partitions_that_they_own_and_never_the_same_one() {
     let (lose, first) = worker(&cluster.program(), w1.clone(), board.clone());
     board.until(&client, "one worker has all", |runs| runs.len() == 4).await;
     let (stay, second) = worker(&cluster.program(), w2.clone(), board.clone());
-    let id = PartitionId { network: net.clone(), index: 0 };
+    let id = PartitionId::new(net.clone(), 0);
     let has = |worker: &Name| {
         let (id, worker) = (id.clone(), worker.clone());
         move |runs: &Runs| runs.get(&id).is_some_and(|(who, _)| *who == worker)

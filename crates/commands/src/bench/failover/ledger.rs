@@ -250,7 +250,7 @@ mod tests {
     }
 
     fn key(index: u32) -> Key {
-        Key::partition(&PartitionId { network: name("n"), index })
+        Key::partition(&PartitionId::new(name("n"), index))
     }
 
     fn ledger() -> Ledger {
@@ -295,7 +295,7 @@ mod tests {
         let asked = Some(Record::Partition(Arc::new(asked)));
         let requests = ledger().deliver(&name("a"), Revision(3), [(key(0), asked)]);
         assert_eq!(requests.len(), 1);
-        assert_eq!(requests[0].partition.index, 0);
+        assert_eq!(requests[0].partition.index(), 0);
     }
 
     #[test]

@@ -100,7 +100,7 @@ fn a_workers_row_follows_what_it_owns_and_its_load() {
         requires: BTreeMap::new(),
         apart: BTreeSet::new(),
     };
-    let key = Key::partition(&PartitionId { network: name("net"), index: 0 });
+    let key = Key::partition(&PartitionId::new(name("net"), 0));
     let owner = Some(Owner { worker: name("w"), session });
     put(&mut followed, &key, Record::Partition(Arc::new(partition(owner))));
     let row = shown(&mut followed);

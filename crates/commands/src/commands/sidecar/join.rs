@@ -31,8 +31,7 @@ pub(super) async fn check(client: &Client, args: &Args) -> Result<Option<(u32, u
         }
         None => match client.get_network(network).await {
             Ok(found) => {
-                if let Some(set) = shard_set::ShardSet::of(network, &found.value.network.value.spec)
-                {
+                if let Some(set) = shard_set::former::of(network, &found.value.network.value.spec) {
                     let count = set.initial_count;
                     let message = format!("{network} is a shard set: add --shards {count}");
                     return Err(Error::Invalid(message));

@@ -305,6 +305,6 @@ pub(super) fn parse_epoch(text: &str) -> Result<Epoch, String> {
 pub(super) fn partition_id(network: &Name, text: &str) -> Result<PartitionId, String> {
     let index =
         text.strip_prefix(network.as_str()).and_then(|it| it.strip_prefix('/')?.parse().ok());
-    let id = index.map(|index| PartitionId { network: network.clone(), index });
+    let id = index.map(|index| PartitionId::new(network.clone(), index));
     id.ok_or_else(|| format!("`partition` must be that of an event, such as \"{network}/0\""))
 }

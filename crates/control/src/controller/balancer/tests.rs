@@ -30,7 +30,7 @@ fn plan(state: &State, now_ms: u64) -> Result<MovePlan, HoldReason> {
 }
 
 fn id(index: u32) -> PartitionId {
-    PartitionId { network: name("net"), index }
+    PartitionId::new(name("net"), index)
 }
 
 fn run_at(state: &mut State, time_ms: u64, command: &Command) -> Reply {
@@ -217,7 +217,7 @@ fn settle(state: &mut State, sessions: &BTreeMap<Name, SessionId>) -> usize {
             let epoch = state.partition(&partition).unwrap().epoch.unwrap();
             run(state, &Command::ReleasePartition { id: partition.clone(), epoch });
             let owner = Owner { worker: to.clone(), session: sessions[&to] };
-            grant(state, now, [partition.index].into_iter(), &owner);
+            grant(state, now, [partition.index()].into_iter(), &owner);
         }
     }
     unreachable!("it ends or fails")

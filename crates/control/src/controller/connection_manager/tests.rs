@@ -187,7 +187,7 @@ proptest! {
                 }
                 Step::Delete => {}
                 Step::Release(index) => {
-                    let id = PartitionId { network: name("net"), index };
+                    let id = PartitionId::new(name("net"), index);
                     let owned = state.partition(&id).filter(|it| it.owner.is_some());
                     if let Some(epoch) = owned.and_then(|it| it.epoch) {
                         run(&mut state, Command::ReleasePartition { id, epoch });

@@ -370,7 +370,7 @@ fn children_stay_with_their_parent_as_far_as_balance_allows() {
     world.policy(PolicyCommand::Resize(name("s"), 48)).unwrap();
     assert_eq!(world.run(400_000), 48);
     for (id, owner) in world.owners() {
-        assert_eq!(owner, before[&PartitionId { index: id.index % 16, ..id }]);
+        assert_eq!(owner, before[&id.sibling(id.index() % 16)]);
     }
 
     let mut world = set(4, 2, 0);

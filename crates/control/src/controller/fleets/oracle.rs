@@ -126,7 +126,7 @@ impl Oracle {
             ) {
                 let all = state.all_in::<Replicas>(&id.network);
                 let splits = matches!(command, Command::Policy(PolicyCommand::Replicate(_)));
-                let children = all.filter(|(_, it)| splits && it.parent == Some(id.index));
+                let children = all.filter(|(_, it)| splits && it.parent == Some(id.index()));
                 self.taken.extend(children.map(|(id, _)| id).chain([id.clone()]));
             }
             if before.is_none_or(|it| it.state != after.state) {

@@ -95,7 +95,7 @@ fn a_fleet_that_was_down_altogether_gets_its_partitions_back() {
 #[test]
 fn with_a_restart_grace_no_partition_changes_its_owner() {
     let mut world = fleet(4, 64, |it| it.restart_grace_ms = Some(30_000));
-    world.report(|id| 100_000 + u64::from(id.index % 2) * 5_000);
+    world.report(|id| 100_000 + u64::from(id.index() % 2) * 5_000);
     let changes = world.oracle.changes_of_owner;
     for (at, worker) in names(&world).iter().enumerate() {
         if at % 2 == 0 {

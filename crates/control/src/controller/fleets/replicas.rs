@@ -11,7 +11,7 @@ use quorate_core::{
         define_network,
         policy::{self, PolicyCommand, is_stopping},
         replicas::{of_partition, promotable, standbys_of},
-        shard_set::{RESIZABLE_LABEL, process_id, shard_set_label},
+        shard_set::{RESIZABLE_LABEL, former::process_id, shard_set_label},
         status::Report,
     },
     registry::plan::Basis,
@@ -79,7 +79,7 @@ fn check_grant(world: &World, before: &State, id: &PartitionId, old: &Partition)
     {
         let coarser = count(id).min(count(&other));
         assert!(
-            id.index % coarser != other.index % coarser,
+            id.index() % coarser != other.index() % coarser,
             "{id} and {other} are owned, and share keys"
         );
     }
@@ -356,7 +356,7 @@ fn a_failover_is_spread_evenly_although_the_copies_started_one_by_one() {
 
 #[test]
 fn a_move_swaps_roles_and_two_drains_leave_a_ready_copy() {
-    let (mut world, id) = (set(2, 1, 1), PartitionId { network: name("s"), index: 0 });
+    let (mut world, id) = (set(2, 1, 1), PartitionId::new(name("s"), 0));
     assert_eq!([at_risk(&world, &["w0"]), at_risk(&world, &["w0", "w1"])], [0, 1]);
     world.apply(Command::MovePartitions {
         moves: vec![(id.clone(), None)],
@@ -429,7 +429,7 @@ fn a_resize_is_refused_with_its_reason_and_waits_for_a_shard_that_cannot_be_save
     let former = define_set(&mut world, 4, 0);
     assert!(world.try_apply(former.into()).unwrap_err().message.contains("was resized"));
     world.agent("w0").cannot_save = false;
-    let child = PartitionId { index: kept[0].index + 4, ..kept[0].clone() };
+    let child = kept[0].sibling(kept[0].index() + 4);
     world.policy(PolicyCommand::Resume(kept)).unwrap();
     world.run(5_000);
     assert_eq!(policy::of_partition(&world.state, &child).unwrap().pinned, Some(name("w0")));

@@ -98,7 +98,7 @@ fn nobody_waits_for_a_worker_that_is_gone() {
     };
     let network = ApplyNetwork { name: name("net"), spec, assignment: vec![0], basis: None };
     run(&mut state, &Command::ApplyNetwork(network));
-    let id = PartitionId { network: name("net"), index: 0 };
+    let id = PartitionId::new(name("net"), 0);
     let moves = vec![(id.clone(), Some(name("w")))];
     run(&mut state, &Command::MovePartitions { moves, basis: Basis::default() });
     let mut janitor = Janitor::default();

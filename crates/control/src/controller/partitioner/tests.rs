@@ -15,7 +15,7 @@ use crate::network::{Planned, plan_apply};
 const COOLDOWN_MS: u64 = 600_000;
 
 fn id(index: u32) -> PartitionId {
-    PartitionId { network: name("net"), index }
+    PartitionId::new(name("net"), index)
 }
 
 struct Cluster {

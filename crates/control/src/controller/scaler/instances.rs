@@ -117,7 +117,8 @@ pub(super) fn plan(
     }
     let fitted = chosen.iter().map(|((it, place), process)| fit(state, it, place, process, room));
     let mut decisions: Vec<ProcessScaling> = fitted.collect();
-    decisions.sort_by(|a, b| (a.partition.index, &a.process).cmp(&(b.partition.index, &b.process)));
+    decisions
+        .sort_by(|a, b| (a.partition.index(), &a.process).cmp(&(b.partition.index(), &b.process)));
     let command = command(state, name, &decisions);
     Ok(Some(ScalePlan { decisions, command, history: scaling.history }))
 }
@@ -206,7 +207,7 @@ fn command(state: &State, name: &Name, decisions: &[ProcessScaling]) -> Option<C
             partitions.push(&it.partition);
         }
         changes.push(ScaledProcess {
-            partition: it.partition.index,
+            partition: it.partition.index(),
             process: it.process.clone(),
             parallelism: it.wanted,
         });

@@ -48,8 +48,8 @@ impl Targets {
 mod tests {
     use quorate_core::{
         Command, Record,
+        dataflow::network::options_key,
         fixtures::{accept, chain, empty_state, name, put},
-        registry::network::options_key,
     };
 
     use super::*;

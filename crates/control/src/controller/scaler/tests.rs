@@ -15,7 +15,7 @@ use super::*;
 const LOOK_MS: u64 = 15_000;
 
 fn id(index: u32) -> PartitionId {
-    PartitionId { network: name("net"), index }
+    PartitionId::new(name("net"), index)
 }
 
 fn run(state: &mut State, command: &Command) -> Reply {
@@ -141,7 +141,7 @@ fn rates_say_at_once_how_much_is_needed() {
     assert_eq!(look(&mut scaler, &mut state, 2), Vec::<String>::new());
     // A network, and a process of it, can have targets of their own.
     let options = r#"{"scale_target_ppm":900000,"processes":{"b":{"scale_target_ppm":100000}}}"#;
-    let key = quorate_core::Key::entry(quorate_core::registry::network::options_key(&name("net")));
+    let key = quorate_core::Key::entry(quorate_core::dataflow::network::options_key(&name("net")));
     run(&mut state, &put(key, Record::Entry(options.into())));
     report_rates(&mut state, 0, 5, 5_400);
     report_rates(&mut state, 1, 1, 350);

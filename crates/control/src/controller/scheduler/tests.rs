@@ -75,7 +75,7 @@ fn set(text: &str, value: &str) -> Command {
 }
 
 fn id(index: u32) -> PartitionId {
-    PartitionId { network: name("net"), index }
+    PartitionId::new(name("net"), index)
 }
 
 /// Grants until there is nothing to grant. How many commands that took.

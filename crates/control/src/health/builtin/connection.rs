@@ -53,7 +53,7 @@ fn is_link_down(state: &State, id: &ConnectionId) -> bool {
 
 /// Returns an end of the connection that is in `without`, the set of long-unowned partitions.
 fn unowned_end(id: &ConnectionId, without: &BTreeSet<PartitionId>) -> Option<PartitionId> {
-    let end = |index| PartitionId { network: id.network.clone(), index };
+    let end = |index| PartitionId::new(id.network.clone(), index);
     [end(id.from), end(id.to)].into_iter().find(|end| without.contains(end))
 }
 

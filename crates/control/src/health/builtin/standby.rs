@@ -2,11 +2,11 @@
 
 use quorate_core::{
     Key, Name, Network, Partition, PartitionId, Replicas, Severity,
+    dataflow::network::options_key,
     internal::{
         policy::{self, PartitionFacts, SUSPECT_CRASHES, is_served},
         replicas::{of_partition, promotable, wanted_standbys},
     },
-    registry::network::options_key,
 };
 
 use super::age::Ages;

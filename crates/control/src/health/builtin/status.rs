@@ -63,7 +63,7 @@ pub(super) fn partitions(context: &HealthContext, ages: &mut Ages) -> Findings {
 
 /// Describes the worst of a network's troubles, of which there is at least one.
 fn finding(mut troubles: Vec<(PartitionId, (Severity, String))>) -> Finding {
-    troubles.sort_by_key(|(id, (severity, _))| (*severity != Severity::Critical, id.index));
+    troubles.sort_by_key(|(id, (severity, _))| (*severity != Severity::Critical, id.index()));
     let (id, (severity, text)) = &troubles[0];
     let others: Vec<String> =
         troubles[1..].iter().take(NAMED_MAX - 1).map(|it| it.0.to_string()).collect();

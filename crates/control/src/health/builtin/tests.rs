@@ -10,7 +10,7 @@ use quorate_core::{
     fixtures::{chain, empty_state, name},
     internal::{
         policy::PolicyCommand,
-        shard_set::{RESIZABLE_LABEL, process_id, shard_set_label},
+        shard_set::{RESIZABLE_LABEL, former::process_id, shard_set_label},
         status::{Abilities, Report},
     },
     registry::component,
@@ -65,7 +65,7 @@ fn register_with(state: &mut State, text: &str, labels: BTreeMap<String, String>
 
 fn grant(state: &mut State, index: u32, worker: &str, session: SessionId) {
     let owner = Owner { worker: name(worker), session };
-    let grant = Grant { partition: PartitionId { network: name("n"), index }, owner };
+    let grant = Grant { partition: PartitionId::new(name("n"), index), owner };
     run(state, 1_000, &Command::AssignPartitions { grants: vec![grant] });
 }
 
@@ -394,9 +394,7 @@ fn a_new_shard_that_waits_for_its_parent_is_not_reported_as_unowned() {
     grant(&mut state, 0, "w", session);
 
     run(&mut state, 1_000, &Command::Policy(PolicyCommand::Resize(name("n"), 2)));
-    assert!(
-        state.partition(&PartitionId { network: name("n"), index: 1 }).unwrap().owner.is_none()
-    );
+    assert!(state.partition(&PartitionId::new(name("n"), 1)).unwrap().owner.is_none());
     assert!(find(partition::unowned, &state, 1_000_000).is_empty());
 }
 
@@ -410,7 +408,7 @@ fn a_gate_that_is_blocked_for_long_or_closed_names_the_partition_to_resume() {
     for session in [old, new] {
         policy(&mut state, PolicyCommand::Declare(session, Abilities::new(true, false)));
     }
-    let id = PartitionId { network: name("n"), index: 0 };
+    let id = PartitionId::new(name("n"), 0);
     let epoch = |state: &State| state.partition(&id).unwrap().epoch.unwrap();
 
     run(&mut state, 1_000, &Command::DrainWorker { name: name("old"), drain: true });

@@ -9,7 +9,7 @@ use quorate_core::{
 use super::*;
 
 fn id(index: u32) -> PartitionId {
-    PartitionId { network: name("net"), index }
+    PartitionId::new(name("net"), index)
 }
 
 fn run(state: &mut State, command: &Command) -> Result<Reply, Rejection> {
@@ -134,7 +134,7 @@ fn the_last_partitions_take_the_numbers_that_a_merge_frees() {
     assert_eq!((members(&state, 1), members(&state, 3)), (both, last));
     let gone = state.partition(&id(4)).unwrap();
     assert_eq!(gone.state, PartitionState::Deleted, "until its owner has stopped it");
-    let changed: Vec<_> = planned.reshaping.changes.iter().map(|it| it.id.index).collect();
+    let changed: Vec<_> = planned.reshaping.changes.iter().map(|it| it.id.index()).collect();
     assert_eq!(changed, [1, 3, 4]);
     assert_eq!(planned.reshaping.changes[2].processes, 0);
 }

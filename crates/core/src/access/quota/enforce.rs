@@ -18,6 +18,7 @@ use bytes::Bytes;
 
 use super::usage::{Class, Usage, below_network, is_spilled};
 use crate::{
+    SetCommand,
     allocations::grant::PoolCommand,
     base::{
         id::SessionId,
@@ -249,7 +250,9 @@ fn is_subject_to_quotas(command: &Command) -> bool {
         | Command::Expiry(ExpiryCommand::Write(..) | ExpiryCommand::Update(..))
         | Command::SetAccess(_) => true,
         Command::Policy(PolicyCommand::Resize(..) | PolicyCommand::Configure(..)) => true,
+        Command::Set(SetCommand::Create { .. } | SetCommand::Change { .. }) => true,
         Command::DeleteNetwork { .. }
+        | Command::Set(SetCommand::Delete(_) | SetCommand::Convert(_))
         | Command::CloseSession { .. }
         | Command::ExpireSession { .. }
         | Command::Expiry(ExpiryCommand::Expire)

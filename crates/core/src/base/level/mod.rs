@@ -114,7 +114,7 @@ pub const LEVELS: &[(Level, &str)] = &[
          its holder's death; the grant of a raw request lasts until its holder lets go; the deletion of a range spares held \
          locks and existing networks; a put can keep its entry's deadline and session; creating a pool never changes one; \
          all clusters have the same defaults; rejections name fencing tokens; a network stores the choice to drop failed \
-         messages",
+         messages; a shard set is a record of its own, and its partitions can have names",
     ),
 ];
 
@@ -240,6 +240,8 @@ pub(crate) const WITH_KEPT_DEADLINES: Level = Level(13);
 pub(crate) const WITH_UNIQUE_POOLS: Level = Level(13);
 /// From this level, a partition leaves an owner that can stay only for a worker that has room, and a cordon can wait for that.
 pub const WITH_ROOM: Level = Level(13);
+/// From this level, a shard set is a record of its own, partitions can have names, and no command for networks applies to a set.
+pub const WITH_SETS: Level = Level(13);
 
 impl Level {
     /// The level at which every log begins. Assumed for a member or client that does not report its

@@ -12,7 +12,7 @@ use crate::{
     allocations::{grant::PoolCommand, pool::Holder},
     base::{
         extensible::Since as _,
-        key::{Key, Kind, LoadId},
+        key::{Key, Kind, LoadId, PartitionId},
     },
     cluster::{
         alert::{AlertContent, Severity},
@@ -47,7 +47,13 @@ impl Command {
         match self {
             Self::Transaction(transaction) => transaction.since(),
             Self::ReportLoads { loads } => newest(loads.iter().map(|(of, _)| of.since())),
-            Self::MovePartitions { moves: _, basis } => basis.since(),
+            Self::MovePartitions { moves, basis } => {
+                of_ids(moves.iter().map(|(id, _)| id)).max(basis.since())
+            }
+            Self::AssignPartitions { grants } => of_ids(grants.iter().map(|it| &it.partition)),
+            Self::ReleasePartition { id, epoch: _ } => id.since(),
+            Self::RequireAllocations { partitions } => of_ids(partitions),
+            Self::Set(_) => super::WITH_SETS,
             Self::ScaleProcesses(command) => command.basis.since(),
             Self::ReportConnections { session: _, reports } => {
                 newest(reports.iter().map(|report| report.seen.since()))
@@ -66,8 +72,6 @@ impl Command {
             | Self::RegisterWorker(_)
             | Self::DrainWorker { .. }
             | Self::LeaveWorker { .. }
-            | Self::AssignPartitions { .. }
-            | Self::ReleasePartition { .. }
             | Self::AddMember { .. }
             | Self::RetireMember { .. }
             | Self::RetryConnection { .. }
@@ -75,12 +79,13 @@ impl Command {
             | Self::DeletePool { .. }
             | Self::GrantAllocations { .. }
             | Self::ReleaseAllocation { .. }
-            | Self::RevokeAllocations { .. }
-            | Self::RequireAllocations { .. } => RELEASED,
+            | Self::RevokeAllocations { .. } => RELEASED,
             Self::RaiseLevel { to } => (*to).max(Level::new(6)),
             Self::SetClockBack { to_ms: _ } => Level::new(6),
             Self::SetAccess(_) => WITH_ACCESS,
-            Self::ReportThroughput { seen: _ } => WITH_THROUGHPUT,
+            Self::ReportThroughput { seen } => {
+                of_ids(seen.iter().map(|(id, _)| id)).max(WITH_THROUGHPUT)
+            }
             Self::ReshapeNetwork(_) => WITH_DESCRIPTIONS,
             Self::DefineNetwork(command) => command.options.since().max(WITH_DEFINITIONS),
             Self::SetQuota(command) => command.since(),
@@ -112,6 +117,10 @@ fn newest(levels: impl Iterator<Item = Level>) -> Level {
     levels.fold(RELEASED, Level::max)
 }
 
+fn of_ids<'a>(ids: impl IntoIterator<Item = &'a PartitionId>) -> Level {
+    newest(ids.into_iter().map(PartitionId::since))
+}
+
 impl PoolCommand {
     fn since(&self) -> Level {
         match self {
@@ -130,16 +139,15 @@ impl PoolCommand {
 impl PolicyCommand {
     fn since(&self) -> Level {
         match self {
-            Self::Cordon(_)
-            | Self::Uncordon(_)
-            | Self::Pin(..)
-            | Self::Unpin(_)
-            | Self::Resume(_)
-            | Self::Ready(..)
-            | Self::Advance(_)
-            | Self::Enforce(_) => WITH_POLICIES,
-            Self::Replicate(_) | Self::Resize(..) => WITH_REPLICAS,
-            Self::Admit(_) | Self::Cancel(_) => WITH_GATE,
+            Self::Cordon(_) | Self::Uncordon(_) => WITH_POLICIES,
+            Self::Pin(ids, _) | Self::Unpin(ids) | Self::Resume(ids) | Self::Advance(ids) => {
+                of_ids(ids).max(WITH_POLICIES)
+            }
+            Self::Ready(id, _) | Self::Enforce(id) => id.since().max(WITH_POLICIES),
+            Self::Replicate(steps) => of_ids(steps.iter().map(|(id, _)| id)).max(WITH_REPLICAS),
+            Self::Resize(..) => WITH_REPLICAS,
+            Self::Admit(moves) => of_ids(moves.iter().map(|(id, _)| id)).max(WITH_GATE),
+            Self::Cancel(ids) => of_ids(ids).max(WITH_GATE),
             Self::Died(..) => super::WITH_PROTECTED_SESSIONS,
             Self::Declare(_, abilities) if !abilities.run_lock.is_empty() => {
                 super::WITH_PROTECTED_SESSIONS
@@ -147,7 +155,8 @@ impl PolicyCommand {
             Self::Declare(_, abilities) if abilities.keeps_state => WITH_BREAKERS,
             Self::Declare(..) | Self::Stop { .. } | Self::Crashed(_) => WITH_REPORTS,
             Self::Report(_, reports) => {
-                newest(reports.iter().map(|(_, report)| report.since())).max(WITH_REPORTS)
+                newest(reports.iter().map(|(id, report)| id.since().max(report.since())))
+                    .max(WITH_REPORTS)
             }
             Self::Configure(..) => WITH_HEARTBEATS,
             Self::Settle(_) => WITH_BREAKERS,
@@ -212,8 +221,9 @@ impl Key {
 impl Guard {
     fn since(&self) -> Level {
         match self {
-            Self::Session(_) | Self::Partition { .. } => RELEASED,
-            Self::Token { .. } => WITH_HEARTBEATS,
+            Self::Session(_) => RELEASED,
+            Self::Partition { id, epoch: _ } => id.since(),
+            Self::Token { id, token: _ } => id.since().max(WITH_HEARTBEATS),
         }
     }
 }
@@ -227,7 +237,8 @@ impl Basis {
 impl LoadId {
     fn since(&self) -> Level {
         match self {
-            Self::Worker(_) | Self::Partition(_) | Self::Allocation(_) => RELEASED,
+            Self::Worker(_) | Self::Allocation(_) => RELEASED,
+            Self::Partition(id) => id.since(),
             Self::Connection(_) => WITH_CONNECTION_LOADS,
         }
     }
@@ -252,7 +263,8 @@ impl ConnectionAction {
 impl Holder {
     fn since(&self) -> Level {
         match self {
-            Self::Session(_) | Self::Partition(_) => RELEASED,
+            Self::Session(_) => RELEASED,
+            Self::Partition(id) => id.since(),
         }
     }
 }

@@ -82,6 +82,7 @@ fn is_data(key: &Key, record: &Record) -> bool {
     match key.kind {
         Kind::Entry => record.session().is_none() && !is_worker_report(&key.bytes),
         Kind::Network
+        | Kind::Set
         | Kind::Pool
         | Kind::PoolUnits
         | Kind::Role

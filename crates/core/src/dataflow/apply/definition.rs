@@ -7,25 +7,21 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::network;
 use crate::{
     access::{Need, Right},
     base::{
         extensible::is_set,
         key::{Key, KeyRange, Kind},
-        level::{WITH_CHOSEN_DROPS, WITH_DEFINITIONS, WITH_DEPLOYMENTS},
+        level::{WITH_DEFINITIONS, WITH_DEPLOYMENTS},
         name::Name,
     },
     dataflow::{
-        definition::{DeadLetterOverflow, NetworkOptions, validate::validate_options},
+        definition::{NetworkOptions, validate::validate_options},
         deployment::{deploy_prefix, lock_key, pause_key, pool_of},
+        network::{described::DescribedPartitions, options_key},
     },
     keys::reserved::NETWORKS,
-    registry::{
-        apply::network,
-        described::DescribedPartitions,
-        network::options_key,
-        shard_set::{ShardSet, ShardSetOptions},
-    },
     store::{
         apply::draft::Draft,
         command::{ApplyNetwork, Command, Origin},
@@ -76,33 +72,8 @@ pub(crate) fn define(draft: &mut Draft<'_>, command: &DefineNetwork) -> Result<R
     Ok(Reply::DefineNetwork { outcome, generation, options_changed })
 }
 
-/// Changes some ownership options of a shard set, and keeps the others.
-pub(crate) fn configure(
-    draft: &mut Draft<'_>,
-    name: &Name,
-    change: &ShardSetOptions,
-) -> Result<Reply, Rejection> {
-    let state = draft.state();
-    ShardSet::find(state, name)?;
-    let network: &Network = state.value(&Key::network(name)).expect("a set is a network");
-
-    // Options that cannot be decoded count as the defaults, here as everywhere.
-    let known = state.value::<Entry>(&key(name));
-    let mut options =
-        known.and_then(|entry| NetworkOptions::decode(&entry.value).ok()).unwrap_or_default();
-    options.ownership = change.applied_to(&options.ownership);
-    if state.level() < WITH_CHOSEN_DROPS && options.dead_letter_overflow == DeadLetterOverflow::Drop
-    {
-        // A direct write of the entry can name it. It was the default then, and so was left out.
-        options.dead_letter_overflow = DeadLetterOverflow::Unset;
-    }
-
-    let has_changed = put_options(draft, name, &network.spec, &options)?;
-    Ok(Reply::Changed { changed: has_changed.into() })
-}
-
 /// Stores a network's options. Returns whether they have changed.
-fn put_options(
+pub(super) fn put_options(
     draft: &mut Draft<'_>,
     name: &Name,
     spec: &NetworkSpec,
@@ -169,7 +140,7 @@ fn network_of(key: &Key, suffix: &[u8]) -> Option<Name> {
     Name::new(str::from_utf8(name).ok()?).ok().filter(|_| key.kind == Kind::Entry)
 }
 
-fn key(network: &Name) -> Key {
+pub(super) fn key(network: &Name) -> Key {
     Key::entry(options_key(network))
 }
 

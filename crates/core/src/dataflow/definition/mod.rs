@@ -6,7 +6,6 @@
 //! [`NetworkOptions::decode`] is the only parser of that entry.
 
 mod config;
-pub(crate) mod ownership;
 mod shards;
 #[cfg(test)]
 mod tests;
@@ -16,11 +15,8 @@ use std::{collections::BTreeMap, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
-pub use self::{
-    config::ProcessConfig,
-    ownership::{OwnershipOptions, Spread},
-    shards::ShardCount,
-};
+pub use self::{config::ProcessConfig, shards::ShardCount};
+pub use crate::registry::options::{OwnershipOptions, Spread};
 use crate::{
     base::{
         extensible::{Since, extensible},

@@ -9,11 +9,11 @@ use serde_json::Value;
 
 use super::{
     EdgeOptions, NetworkOptions, OwnershipOptions, ProcessConfig, ProcessOptions, ShardCount,
-    ownership::HOLD_MS_MAX,
 };
 use crate::{
     base::extensible::Fields,
     dataflow::shard::{ID_BYTES_MAX, SHARDS_MAX, logical_id},
+    registry::options::HOLD_MS_MAX,
     registry::standbys::STANDBYS_MAX,
     store::{
         record::{NetworkSpec, Process},

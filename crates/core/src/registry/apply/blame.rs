@@ -73,7 +73,7 @@ pub(crate) fn load_failed(draft: &mut Draft<'_>, id: &PartitionId, loader: &Owne
     let is_all_down =
         || !state.all_in::<Partition>(&id.network).any(|(id, _)| is_served(state, &id));
     if has_failed_elsewhere && (is_proven || was_open || is_all_down()) {
-        draft.remember(&breaker, |breaker| breaker.load_failed(id.index, state.time_ms()));
+        draft.remember(&breaker, |breaker| breaker.load_failed(id.fingerprint(), state.time_ms()));
         if !was_open && draft.policy(&breaker).fails_loads(state.time_ms()) {
             acquit_loaders(draft, &id.network);
         }
@@ -118,7 +118,7 @@ pub(crate) fn loaded(draft: &mut Draft<'_>, id: &PartitionId, owner: &Owner) {
 pub(crate) fn save_failed(draft: &mut Draft<'_>, id: &PartitionId) {
     let now_ms = draft.state().time_ms();
     draft.remember_since(WITH_BREAKERS, &BreakerOf(&id.network), |breaker| {
-        breaker.save_failed(id.index, now_ms);
+        breaker.save_failed(id.fingerprint(), now_ms);
     });
 }
 

@@ -39,17 +39,17 @@ use crate::{
         level::{WITH_BREAKERS, WITH_COMPONENTS, WITH_ISOLATION, WITH_ROOM},
         name::Name,
     },
-    dataflow::definition::Spread,
     registry::{
         component,
         labels::serves,
+        options::Spread,
         plan::{Basis, counts_on},
         policy::{
-            PROBATION_CRASHES, has_announced_stop, has_gate, is_served, needs_gate, needs_room,
-            of_partition as policy_of,
+            PROBATION_CRASHES, PartitionFacts, has_announced_stop, has_gate, is_served, needs_gate,
+            needs_room, of_partition as policy_of,
         },
         room::{Room, is_protected},
-        shard_set::shard_set_label,
+        set::{Set, ShardSet, workers::shard_set_label},
         standbys::{of_partition as replicas_of, promotable, standbys_of},
         unsettled::{owned_by, unsettled},
     },
@@ -570,9 +570,15 @@ fn why_unsuitable(
     id: &PartitionId,
     partition: &Partition,
 ) -> Option<String> {
+    let stranger = || Some(format!("is no worker of the shard set {}", id.network));
+    if let Some(set) = draft.state().value::<Set>(&Key::set(&id.network))
+        && !ShardSet::of_record(&id.network, set).admits(worker)
+    {
+        return stranger();
+    }
     if let Some((label, value)) = lacks(worker, partition) {
         if *label == shard_set_label(&id.network) {
-            return Some(format!("is no worker of the shard set {}", id.network));
+            return stranger();
         }
         return Some(format!("is not {label}={value}"));
     }
@@ -657,7 +663,7 @@ fn check_target_limits(
 /// changed.
 pub(crate) fn cancel_move(draft: &mut Draft<'_>, key: &Key, partition: &Partition) -> bool {
     let kept = Partition { state: PartitionState::Assigned, target: None, ..partition.clone() };
-    if kept == *partition {
+    if kept == *partition || key.as_partition().is_some_and(|id| draft.policy(&id).must_release) {
         return false;
     }
     put(draft, key, kept);
@@ -714,6 +720,14 @@ pub(crate) fn relinquish(draft: &mut Draft<'_>, key: &Key, ending: Ending) {
     if let Some(id) = key.as_partition() {
         allocation::ownership_ended(draft, &id);
         status::remove(draft, &id);
+        if draft.policy(&id).must_release {
+            // A name that returns is a new partition, which inherits nothing from the removed one.
+            draft.remember(&id, |facts| *facts = PartitionFacts::default());
+            if partition.state != PartitionState::Deleted {
+                let state = PartitionState::Unassigned;
+                return put(draft, key, Partition { owner: None, state, ..(*partition).clone() });
+            }
+        }
         let cancels_move = policy::ownership_ended(draft, id, &partition, ending);
         if cancels_move {
             target = None;
@@ -728,10 +742,38 @@ pub(crate) fn relinquish(draft: &mut Draft<'_>, key: &Key, ending: Ending) {
     put(draft, key, Partition { owner: None, state, target, ..(*partition).clone() });
 }
 
-/// Removes a partition from its network: immediately if it is unowned, otherwise as a tombstone
-/// until the ownership ends.
+/// Deletes a partition: immediately if it is unowned, otherwise as a tombstone until the ownership ends. Its work may start
+/// elsewhere immediately, so a new epoch fences the owner.
 pub(crate) fn delete_or_tombstone(draft: &mut Draft<'_>, key: &Key) {
-    let Some(partition) = partition(draft, key) else { return };
+    let Some(partition) = delete_unless_owned(draft, key) else { return };
+    let state = PartitionState::Deleted;
+    if partition.state != state {
+        let epoch = Some(draft.epoch());
+        put(draft, key, Partition { state, epoch, target: None, ..(*partition).clone() });
+    }
+}
+
+/// Like [`delete_or_tombstone`], for work that starts nowhere else. The owner keeps its epoch, so that it can save first.
+pub(crate) fn remove(draft: &mut Draft<'_>, id: &PartitionId) {
+    let key = Key::partition(id);
+    let Some(partition) = delete_unless_owned(draft, &key) else { return };
+    let state = PartitionState::Deleted;
+    put(draft, &key, Partition { state, target: None, ..(*partition).clone() });
+    insist_on_release(draft, id);
+}
+
+/// Makes the request to release a partition final, and starts its deadline.
+pub(crate) fn insist_on_release(draft: &mut Draft<'_>, id: &PartitionId) {
+    let now_ms = draft.state().time_ms();
+    draft.remember(id, |facts| {
+        facts.must_release = true;
+        facts.moving_ms = facts.moving_ms.or(Some(now_ms));
+    });
+}
+
+/// Deletes what belongs to a partition. Returns the partition if it has an owner, and otherwise deletes it too.
+fn delete_unless_owned(draft: &mut Draft<'_>, key: &Key) -> Option<Arc<Partition>> {
+    let partition = partition(draft, key)?;
     if let Some(id) = key.as_partition() {
         allocation::partition_gone(draft, &id);
         status::remove(draft, &id);
@@ -742,16 +784,9 @@ pub(crate) fn delete_or_tombstone(draft: &mut Draft<'_>, key: &Key) {
 
     if partition.owner.is_none() {
         draft.delete(key);
-        return;
+        return None;
     }
-
-    let state = PartitionState::Deleted;
-    if partition.state != state {
-        // Its processes may start elsewhere immediately, so a new epoch fences the owner's writes
-        // for them.
-        let epoch = Some(draft.epoch());
-        put(draft, key, Partition { state, epoch, target: None, ..(*partition).clone() });
-    }
+    Some(partition)
 }
 
 /// Writes a change to a partition that is not a grant. Only [`assign`] gives a partition an owner.

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use super::{
     blame, handoff,
     ownership::{self, cancel_move, lacks, partition, request_release},
-    resize, standbys, status,
+    set, standbys, status,
     worker::{self, worker},
 };
 use crate::{
@@ -17,9 +17,9 @@ use crate::{
         level::{WITH_BREAKERS, WITH_REPLICAS, WITH_ROOM},
         name::Name,
     },
-    dataflow::{apply::definition, definition::ownership::ownership_options},
     registry::{
         labels::serves,
+        options::ownership_options,
         plan::{Basis, counts_on},
         policy::{
             Cordon, Motion, PolicyCommand, PolicyStep, Purpose, StateLoss, cordons, due,
@@ -111,8 +111,8 @@ pub(crate) fn run(draft: &mut Draft<'_>, command: &PolicyCommand) -> Result<Repl
             }
             Ok(Reply::Changed { changed })
         }
-        PolicyCommand::Resize(set, count) => resize::resize(draft, set, *count),
-        PolicyCommand::Configure(set, change) => definition::configure(draft, set, change),
+        PolicyCommand::Resize(name, count) => set::resize(draft, name, *count),
+        PolicyCommand::Configure(name, change) => set::configure(draft, name, change),
         PolicyCommand::Report(session, reports) => status::report(draft, *session, reports),
         PolicyCommand::Stop { worker, session, warms_up } => {
             worker::stop(draft, worker, *session, *warms_up)

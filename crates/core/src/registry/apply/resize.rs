@@ -9,47 +9,35 @@
 //! nothing to undo. The exception is an owner that may return with unsaved state: its shard splits later. Below feature level 11,
 //! any end of an ownership splits.
 
-use super::{network, standbys};
+use super::standbys;
 use crate::{
-    access::quota::check_process_bytes,
-    base::{
-        key::{Key, PartitionId},
-        level::{WITH_KEPT_LINEAGE, WITH_SHARES},
-        name::Name,
-    },
+    Resources,
+    base::{key::PartitionId, level::WITH_KEPT_LINEAGE, name::Name},
     registry::{
         policy::{DeletedSet, Purpose},
-        shard_set::{RESIZABLE_LABEL, SHARDS_MAX, ShardSet, grown, process_id},
+        set::{ShardSet, workers::is_resizable},
         standbys::{Replicas, of_partition},
     },
     store::{
         apply::draft::Draft,
-        command::ApplyNetwork,
-        record::{Network, Partition, PartitionState, Process, Worker, WorkerState},
+        record::{Worker, WorkerState},
         rejection::{Reason, Rejection},
         reply::Reply,
-        size,
         state::State,
     },
 };
 
-/// Starts a resize. Idempotent. Counts the shards that are added.
-pub(crate) fn resize(draft: &mut Draft<'_>, name: &Name, count: u32) -> Result<Reply, Rejection> {
-    let (state, key) = (draft.state(), Key::network(name));
-    let Some(Network { spec, .. }) = state.value(&key) else {
-        return Err(Rejection::new(Reason::NotFound, format!("no shard set {name}")));
-    };
-    let set = ShardSet::of(name, spec);
-    let set = set.ok_or_else(|| refusal(name, "it is a network of another kind"))?;
-    check_partitions(state, name)?;
-    let model = &spec.processes[0];
-    let before = spec.policy.partitions;
-    if count == before {
-        return Ok(Reply::Changed { changed: 0 });
-    }
-    if count == 0 || !count.is_multiple_of(before) || count > SHARDS_MAX {
+/// Checks that a set whose shards each have these `needs` can grow from `before` to `count`.
+pub(crate) fn check(
+    state: &State,
+    set: &ShardSet,
+    needs: &Resources,
+    (before, count, count_max): (u32, u32, u32),
+) -> Result<(), Rejection> {
+    let name = &set.name;
+    if count == 0 || !count.is_multiple_of(before) || count > count_max {
         let rule = format!(
-            "must be a multiple of the present {before}, and at most {SHARDS_MAX}, not {count}"
+            "must be a multiple of the present {before}, and at most {count_max}, not {count}"
         );
         return Err(Rejection::invalid("count", rule));
     }
@@ -59,15 +47,15 @@ pub(crate) fn resize(draft: &mut Draft<'_>, name: &Name, count: u32) -> Result<R
             &format!("it is still growing to {before} shards, and {id} has yet to split"),
         ));
     }
-    check_copies(state, &set, model, count)?;
-    if state.level() >= WITH_SHARES {
-        check_process_bytes(state, size::process(model) * u64::from(count))?;
-    }
-    let basis = state.get(&key).map(|it| it.modified);
-    network::make(draft, &ApplyNetwork { basis, ..grown(name, spec, count) })?;
+    check_copies(state, set, needs, count)
+}
+
+/// Starts a resize, once the new shards exist. Counts them.
+pub(crate) fn begin(draft: &mut Draft<'_>, name: &Name, before: u32, count: u32) -> Reply {
+    let state = draft.state();
     let counts = shard_counts(state, name).map_or(vec![before], <[u32]>::to_vec);
     for index in 0..count {
-        let id = PartitionId { network: name.clone(), index };
+        let id = PartitionId::new(name.clone(), index);
         let mut record = Replicas { shard_counts: counts.clone(), ..standbys::get(draft, &id) };
         if index < before {
             record.splits_into = Some(count);
@@ -83,28 +71,30 @@ pub(crate) fn resize(draft: &mut Draft<'_>, name: &Name, count: u32) -> Result<R
         }
         standbys::put(draft, &id, record);
     }
-    Ok(Reply::Changed { changed: count - before })
+    Reply::Changed { changed: count - before }
 }
 
 /// Remembers the resizes of a set that is being deleted. Its saved state outlives it, and is named after them.
 pub(crate) fn remember_counts(draft: &mut Draft<'_>, name: &Name) {
-    let first = standbys::get(draft, &PartitionId { network: name.clone(), index: 0 });
+    let first = standbys::get(draft, &PartitionId::new(name.clone(), 0));
     draft.remember_since(WITH_KEPT_LINEAGE, &DeletedSet(name), |it| {
         *it = first.shard_counts.into_iter().chain(first.splits_into).collect();
     });
 }
 
-/// Returns what to create instead, if `network` creates a resized set again. With a new lineage, its shards would load
-/// the state that their parents saved before the resize. A count that the resizes cannot explain starts a new lineage.
-pub(crate) fn restore(draft: &mut Draft<'_>, network: &ApplyNetwork) -> Option<ApplyNetwork> {
-    let ApplyNetwork { name, spec, basis, .. } = network;
+/// Gives a set that is created again the lineage of the deleted one, and returns the count that it must then have. With a new lineage,
+/// its shards would load the state that their parents saved before a resize. A count that the resizes cannot explain starts a new one.
+pub(crate) fn restore_counts(
+    draft: &mut Draft<'_>,
+    name: &Name,
+    wanted: u32,
+    count_max: u32,
+) -> Option<u32> {
     let mut counts = draft.policy(&DeletedSet(name));
     draft.forget(&DeletedSet(name));
 
-    ShardSet::of(name, spec)?;
-    let wanted = spec.policy.partitions;
     let last = *counts.last()?;
-    if wanted > last && wanted <= SHARDS_MAX && wanted.is_multiple_of(last) {
+    if wanted > last && wanted <= count_max && wanted.is_multiple_of(last) {
         counts.push(wanted);
     } else if !last.is_multiple_of(wanted) || !wanted.is_multiple_of(counts[0]) {
         return None;
@@ -112,9 +102,9 @@ pub(crate) fn restore(draft: &mut Draft<'_>, network: &ApplyNetwork) -> Option<A
     let count = wanted.max(last);
     for index in 0..count {
         let record = Replicas { shard_counts: counts.clone(), ..Replicas::default() };
-        standbys::put(draft, &PartitionId { network: name.clone(), index }, record);
+        standbys::put(draft, &PartitionId::new(name.clone(), index), record);
     }
-    Some(ApplyNetwork { basis: *basis, ..grown(name, spec, count) })
+    Some(count)
 }
 
 /// Splits a shard that has no owner, if a resize waits for that. Its standbys follow keys that it no longer has.
@@ -124,8 +114,8 @@ pub(crate) fn split(draft: &mut Draft<'_>, id: &PartitionId, record: &mut Replic
     };
     record.shard_counts.push(count);
     record.standbys.clear();
-    for index in (id.index + before..count).step_by(before as usize) {
-        let child = PartitionId { index, ..id.clone() };
+    for index in (id.index() + before..count).step_by(before as usize) {
+        let child = id.sibling(index);
         let parent = draft.policy(id);
         draft.remember(&child, |it| {
             it.handoff = parent.handoff_in_progress().cloned();
@@ -145,29 +135,15 @@ pub(crate) fn refuse_if_resized(state: &State, name: &Name) -> Result<(), Reject
 }
 
 fn shard_counts<'a>(state: &'a State, name: &Name) -> Option<&'a [u32]> {
-    let first = of_partition(state, &PartitionId { network: name.clone(), index: 0 })?;
+    let first = of_partition(state, &PartitionId::new(name.clone(), 0))?;
     Some(first.shard_counts.as_slice()).filter(|it| !it.is_empty())
-}
-
-/// Checks that every shard is the partition of its number.
-fn check_partitions(state: &State, name: &Name) -> Result<(), Rejection> {
-    let is_odd = |(id, it): &(PartitionId, &Partition)| {
-        it.state == PartitionState::Deleted
-            || !it.processes.iter().map(|it| &it.id).eq([&process_id(id.index)])
-    };
-    match state.all_in::<Partition>(name).find(is_odd) {
-        Some((id, _)) => {
-            Err(refusal(name, &format!("partition {id} was merged, split or deleted")))
-        }
-        None => Ok(()),
-    }
 }
 
 /// Checks that the running copies follow a resize, and have room for its shards.
 fn check_copies(
     state: &State,
     set: &ShardSet,
-    model: &Process,
+    needs: &Resources,
     count: u32,
 ) -> Result<(), Rejection> {
     let name = &set.name;
@@ -176,13 +152,13 @@ fn check_copies(
     for (worker, copy) in
         state.all::<Worker>().filter(|(_, it)| is_copy(it) && state.counts_for(it, name))
     {
-        if !copy.labels.contains_key(RESIZABLE_LABEL.0) {
+        if !is_resizable(copy) {
             let why = format!(
                 "its copy {worker} is of an older release, was started before the cluster's upgrade, or lacks the option `resizable`"
             );
             return Err(refusal(name, &why));
         }
-        let limited = model.needs.iter().filter(|(resource, _)| copy.capacity.get(resource) > 0);
+        let limited = needs.iter().filter(|(resource, _)| copy.capacity.get(resource) > 0);
         let fit = limited
             .filter_map(|(resource, need)| copy.capacity.get(resource).checked_div(need))
             .min();
@@ -201,6 +177,6 @@ fn check_copies(
     }
 }
 
-fn refusal(name: &Name, why: &str) -> Rejection {
+pub(crate) fn refusal(name: &Name, why: &str) -> Rejection {
     Rejection::new(Reason::PreconditionFailed, format!("cannot resize the shard set {name}: {why}"))
 }

@@ -13,18 +13,18 @@ use super::{
 use crate::{
     base::{
         id::{Revision, SessionId},
-        key::{Key, LoadId, PartitionId},
+        key::{Key, LoadId},
         label,
         level::{Level, WITH_COMPONENTS, WITH_HEARTBEATS, WITH_REPORTS, WITH_ROOM},
         name::Name,
     },
-    dataflow::throughput::Throughput,
     keys::apply::validate::ADDRESS_BYTES_MAX,
     registry::{
         policy::{
             Cordon, WorkerName, has_announced_stop, is_cordoned, is_served, keeps_serving,
             needs_gate,
         },
+        set::workers,
         unsettled::owned_by,
     },
     sessions::apply::{eviction::is_evicted, exactly_once::expired, session},
@@ -78,6 +78,7 @@ pub(crate) fn register(
     }
 
     let worker = Worker { address, capacity, labels, state, session: Some(session) };
+    let worker = workers::registered(draft.state(), worker)?;
     if known.as_deref() != Some(&worker) {
         draft.put(&Key::worker(&name), Record::Worker(Arc::new(worker)));
     }
@@ -334,23 +335,6 @@ fn measurable_since(draft: &Draft<'_>, id: &LoadId) -> Option<Revision> {
         Record::Allocation(allocation) if allocation.grant().is_none() => None,
         _ => Some(Revision(0)),
     }
-}
-
-/// Records the throughput of processes, skipping partitions that do not exist.
-pub(crate) fn report_throughput(
-    draft: &mut Draft<'_>,
-    seen: &[(PartitionId, Arc<Throughput>)],
-) -> Reply {
-    let mut changed = 0;
-    for (id, throughput) in seen {
-        if let Some(partition) = ownership::partition(draft, &Key::partition(id))
-            && partition.state != PartitionState::Deleted
-        {
-            draft.put(&Key::throughput(id), Record::Throughput(throughput.clone()));
-            changed += 1;
-        }
-    }
-    Reply::Changed { changed }
 }
 
 pub(crate) fn worker(draft: &Draft<'_>, name: &Name) -> Option<Arc<Worker>> {

@@ -1,7 +1,6 @@
 //! Checks that the records of replicas agree with partitions and workers, and that no key is in two shards.
 
 use crate::{
-    base::key::PartitionId,
     registry::standbys::{Replicas, of_partition},
     store::{invariant::Report, record::PartitionState, state::State},
 };
@@ -28,8 +27,8 @@ pub(crate) fn check(state: &State, report: &mut Report) {
         if let [.., before, _] = record.shard_counts[..]
             && record.splits_into.is_none()
         {
-            let index = id.index.checked_rem(before).unwrap_or(0);
-            let parent = of_partition(state, &PartitionId { index, ..id.clone() });
+            let index = id.index().checked_rem(before).unwrap_or(0);
+            let parent = of_partition(state, &id.sibling(index));
             let waits = parent.is_some_and(|it| it.shard_counts.last() == Some(&before));
             let holds =
                 record.parent == waits.then_some(index) && !(waits && record.owner.is_some());

@@ -72,7 +72,7 @@ impl Reshaping {
             }
         }
         reshaping.cut_rate_before = cut_rate.saturating_add(more).saturating_sub(less);
-        reshaping.changes.sort_by_key(|change| change.id.index);
+        reshaping.changes.sort_by_key(|change| change.id.index());
         reshaping
     }
 }

@@ -39,9 +39,9 @@ use crate::{
         level::WITH_ROOM,
         name::Name,
     },
-    dataflow::definition::OwnershipOptions,
     registry::{
-        shard_set::ShardSetOptions,
+        options::OwnershipOptions,
+        set::ShardSetOptions,
         standbys::{ReplicaStep, is_replicated, may_hand_over},
         status::{Abilities, Report},
     },
@@ -148,7 +148,7 @@ pub fn due(
 ) -> Option<PolicyStep> {
     let step = record.moving_ms.and_then(|since_ms| {
         let (options, waited_ms) = (options(), now_ms.saturating_sub(since_ms));
-        if partition.state == PartitionState::Releasing {
+        if partition.state == PartitionState::Releasing || record.must_release {
             let is_evicted = is_evicted(state, partition.owner.as_ref()?.session);
             let missed = options.release_deadline_ms.filter(|ms| waited_ms >= *ms && !is_evicted);
             return missed.map(PolicyStep::Evict);

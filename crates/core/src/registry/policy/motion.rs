@@ -39,9 +39,9 @@ impl Motion {
         let partition = state.partition(id).filter(|it| it.state == PartitionState::Assigned)?;
         let groups = partition.apart.iter().map(|group| (id.network.clone(), group.clone()));
         let index =
-            *groups.filter_map(|it| self.0.get(&it)).flatten().find(|it| **it != id.index)?;
+            *groups.filter_map(|it| self.0.get(&it)).flatten().find(|it| **it != id.index())?;
         let since_ms = of_partition(state, id).and_then(|it| it.moving_ms).unwrap_or(now_ms);
-        (now_ms.saturating_sub(since_ms) < WAIT_MS_MAX).then(|| PartitionId { index, ..id.clone() })
+        (now_ms.saturating_sub(since_ms) < WAIT_MS_MAX).then(|| id.sibling(index))
     }
 
     /// Counts a partition as in motion, unless it must wait. Returns whether it may go.
@@ -53,7 +53,7 @@ impl Motion {
 
     fn add(&mut self, id: &PartitionId, partition: &Partition) {
         for group in &partition.apart {
-            self.0.entry((id.network.clone(), group.clone())).or_default().insert(id.index);
+            self.0.entry((id.network.clone(), group.clone())).or_default().insert(id.index());
         }
     }
 }

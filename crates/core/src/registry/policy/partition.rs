@@ -78,6 +78,8 @@ pub struct PartitionFacts {
     pub previous_epoch: Option<Epoch>,
     /// Until its next grant: the drained worker that has released it, and takes it back if no other worker has room after all.
     pub fallback: Option<Name>,
+    /// Whether it was removed during this ownership. Its owner must release it, even if its name has returned since.
+    pub must_release: bool,
 }
 
 impl PartitionFacts {
@@ -203,7 +205,8 @@ impl PartitionFacts {
         if session.map_or(!is_recent(self.crashed_ms), |it| self.has_survived(it.ttl_ms, now_ms)) {
             pruned.forget_crashes();
         }
-        if partition.state != PartitionState::Releasing && !is_warming_up(state, partition) {
+        let is_releasing = partition.state == PartitionState::Releasing || self.must_release;
+        if !is_releasing && !is_warming_up(state, partition) {
             (pruned.moving_ms, pruned.is_warm) = (None, false);
             pruned.is_gated = false;
         }

@@ -20,7 +20,7 @@ use crate::{
         level::{
             WITH_BREAKERS, WITH_GATE, WITH_HEARTBEATS, WITH_KEPT_LINEAGE, WITH_LINKS,
             WITH_POLICIES, WITH_PROTECTED_SESSIONS, WITH_REPLICAS, WITH_REPORTS, WITH_ROOM,
-            WITH_SERVING_DRAINS, WITH_TEAMS,
+            WITH_SERVING_DRAINS, WITH_SETS, WITH_TEAMS,
         },
         name::Name,
     },
@@ -133,6 +133,7 @@ extensible! {
         30 => is_protected in session, since WITH_PROTECTED_SESSIONS;
         31 => run_lock in session, since WITH_PROTECTED_SESSIONS;
         32 => fallback in partition, since WITH_ROOM;
+        33 => must_release in partition, since WITH_SETS;
     }
 }
 

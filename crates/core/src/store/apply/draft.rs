@@ -14,9 +14,9 @@ use crate::{
         name::Name,
     },
     cluster::setting::Settings,
-    dataflow::definition::{OwnershipOptions, ownership::ownership_options},
     keys::expiry::Deadline,
     registry::{
+        options::{OwnershipOptions, ownership_options},
         policy::{Motion, PolicyId, PolicyRecord, Subject},
         room::Room,
     },

@@ -27,22 +27,24 @@ use crate::{
     base::{
         id::{SessionId, Term},
         key::Key,
-        level::{Level, WITH_GATE, WITH_LARGE_DELETES, WITH_LINKS},
+        level::{Level, WITH_GATE, WITH_LARGE_DELETES, WITH_LINKS, WITH_SETS},
+        name::Name,
     },
     cluster::{
         apply::{action, alert, clock, member},
         restore::switch,
     },
     connections::apply::{connection, link},
-    dataflow::apply::{definition, scale},
+    dataflow::apply::{definition, former_set, network, scale, throughput},
     keys::{
         apply::{etcd, expiry, transaction, validate},
         etcd::EtcdCommand,
         expiry::{Deadline, ExpiryCommand},
     },
     registry::{
-        apply::{handoff, network, ownership, policy, standbys, worker},
+        apply::{handoff, ownership, policy, set, standbys, worker},
         policy::PolicyCommand,
+        set::{SetCommand, ShardSet, refuse_as_network},
     },
     sessions::apply::{
         eviction,
@@ -262,7 +264,17 @@ fn evaluate(
             network::apply(&mut draft, &it.network, Some(&it.described))?
         }
         Command::DefineNetwork(command) => definition::define(&mut draft, command)?,
-        Command::DeleteNetwork { name } => definition::delete(&mut draft, name)?,
+        Command::DeleteNetwork { name } => {
+            spare_set(state, name)?;
+            definition::delete(&mut draft, name)?
+        }
+        Command::Set(command) => run_set(&mut draft, command)?,
+        Command::Policy(PolicyCommand::Resize(name, count)) if !is_record(state, name) => {
+            former_set::resize(&mut draft, name, *count)?
+        }
+        Command::Policy(PolicyCommand::Configure(name, change)) if !is_record(state, name) => {
+            former_set::configure(&mut draft, name, change)?
+        }
         Command::OpenSession { ttl_ms, label } => {
             session::open(&mut draft, *ttl_ms, label, origin)?
         }
@@ -302,7 +314,10 @@ fn evaluate(
         Command::ReleaseAllocation { id, epoch } => allocation::release(&mut draft, id, *epoch)?,
         Command::RevokeAllocations { revocations } => allocation::revoke(&mut draft, revocations),
         Command::EndAllocations { ends } => allocation::end(&mut draft, ends),
-        Command::ScaleProcesses(command) => scale::scale(&mut draft, command)?,
+        Command::ScaleProcesses(command) => {
+            spare_set(state, &command.network)?;
+            scale::scale(&mut draft, command)?
+        }
         Command::SetAlerts { raise, clear } => alert::set(&mut draft, raise, clear)?,
         Command::RequireAllocations { partitions } => requirement::require(&mut draft, partitions),
         // `run` raises the level.
@@ -313,7 +328,7 @@ fn evaluate(
         Command::SetQuota(command) => command.validate(state).map(|()| Reply::Done)?,
         Command::SetClockBack { to_ms } => clock::set_back(&mut draft, *to_ms),
         Command::SetAccess(change) => access::apply::set(&mut draft, change)?,
-        Command::ReportThroughput { seen } => worker::report_throughput(&mut draft, seen),
+        Command::ReportThroughput { seen } => throughput::report(&mut draft, seen),
     };
 
     // Derived records change in the same revision as their cause.
@@ -325,6 +340,29 @@ fn evaluate(
     let effects = Effects { changes: draft.into_changes(), policies, deadlines };
     check_changes(state, command, origin, &effects)?;
     Ok((reply, effects))
+}
+
+fn run_set(draft: &mut Draft<'_>, command: &SetCommand) -> Result<Reply, Rejection> {
+    match command {
+        SetCommand::Create { name, count, options } => set::create(draft, name, *count, options),
+        SetCommand::Change { name, add, remove } => set::change(draft, name, add, remove),
+        SetCommand::Delete(name) if is_record(draft.state(), name) => set::delete(draft, name),
+        SetCommand::Delete(name) => {
+            ShardSet::find(draft.state(), name)?;
+            definition::delete(draft, name).map(|_| Reply::Changed { changed: 1 })
+        }
+        SetCommand::Convert(name) => Ok(former_set::convert(draft, name)),
+    }
+}
+
+/// Returns whether `name` is a set that is stored as a record, and not as a network.
+fn is_record(state: &State, name: &Name) -> bool {
+    state.get(&Key::set(name)).is_some()
+}
+
+/// Rejects a command for networks that names a set.
+fn spare_set(state: &State, name: &Name) -> Result<(), Rejection> {
+    if state.level() < WITH_SETS { Ok(()) } else { refuse_as_network(state, name) }
 }
 
 /// Creates the records that a higher feature level expects.
@@ -386,6 +424,7 @@ fn is_bounded(command: &Command) -> bool {
             | Command::LeaveWorker { .. }
             | Command::ReleasePartition { .. }
             | Command::ReleaseAllocation { .. }
+            | Command::Set(SetCommand::Delete(_) | SetCommand::Convert(_))
             | Command::SetClockBack { .. }
             | Command::Switch { .. }
     )

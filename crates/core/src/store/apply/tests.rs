@@ -47,7 +47,7 @@ fn register(state: &mut State, worker: &str, session: SessionId) -> Result<Reply
 }
 
 fn id(index: u32) -> PartitionId {
-    PartitionId { network: name("n"), index }
+    PartitionId::new(name("n"), index)
 }
 
 fn grant(state: &mut State, index: u32, worker: &str, session: SessionId) -> Epoch {

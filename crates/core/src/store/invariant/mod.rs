@@ -32,15 +32,16 @@ use crate::{
     },
     cluster::setting::{self, Settings},
     connections::invariant::{connection, link},
+    dataflow::network::invariant as network,
     registry::{
-        invariant::{network, standbys},
+        invariant::{partitions, standbys},
         status::{OwnerState, PartitionStatus},
     },
     sessions,
     store::{
         hash,
         history::gaps::is_gap,
-        record::{PartitionState, Record, Versioned},
+        record::{Partition, PartitionState, Record, Versioned},
         state::State,
     },
     streams::event::Event,
@@ -83,6 +84,7 @@ impl State {
     fn check_into(&self, mut report: Report) -> Result<(), Vec<Violation>> {
         check_records(self, &mut report);
         check_history(self, &mut report);
+        partitions::check(self, &mut report);
         network::check(self, &mut report);
         connection::check(self, &mut report);
         link::check(self, &mut report);
@@ -90,8 +92,14 @@ impl State {
         allocations::invariant::check(self, &mut report);
         standbys::check(self, &mut report);
         for (id, facts) in crate::registry::policy::of_partitions(self) {
-            let is_live = self.partition(&id).is_some_and(|it| it.state != PartitionState::Deleted);
-            report.require(is_live, &id, format_args!("a policy record has its partition"));
+            // A partition that was removed is remembered only for the deadline of its release.
+            let is_kept =
+                |it: &Arc<Partition>| it.state != PartitionState::Deleted || facts.must_release;
+            report.require(
+                self.partition(&id).is_some_and(is_kept),
+                &id,
+                format_args!("a policy record has its partition"),
+            );
             let holds = facts.handoff_in_progress().is_none()
                 || !crate::registry::policy::is_served(self, &id);
             report.require(holds, &id, format_args!("its handoff ends when it is served"));

@@ -379,7 +379,7 @@ fn connected() -> State {
     let session = SessionId { restore: RestoreEpoch(1), revision: state.revision().next() };
     let owner = Owner { worker: name("w"), session };
     let grant = |index| crate::Grant {
-        partition: crate::PartitionId { network: name("n"), index },
+        partition: crate::PartitionId::new(name("n"), index),
         owner: owner.clone(),
     };
     let commands = [
@@ -492,7 +492,7 @@ fn pools_and_allocations() {
     says(&with_allocation(|it| it.amount = cpus(5)), "5 cpu is granted to None, at most Some(4)");
     says(&with_allocation(|it| it.amount = cpus(0)), "its amount is valid");
     says(&with_allocation(|it| it.tenant = name("b")), "its pool has its tenant b");
-    let of = |index| PartitionId { network: name("n"), index };
+    let of = |index| PartitionId::new(name("n"), index);
     let held_by = |id| with_allocation(|it| it.holder = crate::Holder::Partition(id));
     says(&held_by(of(7)), "its partition n/7 exists");
     says(&held_by(of(0)), "it is granted to the owner of n/0");
@@ -549,7 +549,7 @@ fn what_is_required() {
     says(&with(&waiting, 1), "it alone was asked for");
     waiting.required = true;
     says(&with(&waiting, 0), "a partition holds what is required");
-    waiting.holder = crate::Holder::Partition(PartitionId { network: name("n"), index: 0 });
+    waiting.holder = crate::Holder::Partition(PartitionId::new(name("n"), 0));
     assert_eq!(with(&waiting, 3), "");
     says(&with(&waiting, 0), "n/0 requires nothing else");
 }

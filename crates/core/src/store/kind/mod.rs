@@ -38,7 +38,8 @@ use crate::{
         level::{
             Level, WITH_ACCESS, WITH_ACTIONS, WITH_DELETIONS, WITH_DESCRIPTIONS, WITH_EXPIRY,
             WITH_LAST_WRITE, WITH_LEASES, WITH_LINKS, WITH_POLICIES, WITH_PROVISIONAL_IDS,
-            WITH_QUOTAS, WITH_REPLICAS, WITH_REPORTS, WITH_SWITCHES, WITH_THROUGHPUT, WITH_VIEWS,
+            WITH_QUOTAS, WITH_REPLICAS, WITH_REPORTS, WITH_SETS, WITH_SWITCHES, WITH_THROUGHPUT,
+            WITH_VIEWS,
         },
         name::Name,
     },
@@ -51,11 +52,11 @@ use crate::{
         connection::{Connection, ConnectionStatus},
         link::{Link, LinkId},
     },
-    dataflow::throughput::Throughput,
+    dataflow::{network::described::DescribedPartitions, throughput::Throughput},
     keys::expiry::Deadline,
     registry::{
-        described::DescribedPartitions,
         policy::{PolicyId, PolicyRecord},
+        set::Set,
         standbys::Replicas,
         status::PartitionStatus,
     },
@@ -567,6 +568,20 @@ define_kinds! {
         id: Bytes,
         value: ProvisionalId,
         network: None,
+        worker: None,
+        session: None,
+        size: |_| 0,
+        notice: None,
+    }
+
+    /// A shard set.
+    Set(Arc<Set>) = 27 {
+        name: "set",
+        since: WITH_SETS,
+        area: Area::Networks,
+        id: Name,
+        value: Set,
+        network: Some(Place::Network),
         worker: None,
         session: None,
         size: |_| 0,

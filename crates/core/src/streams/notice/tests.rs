@@ -46,7 +46,7 @@ fn register(worker: &str, session: SessionId) -> Command {
 }
 
 fn id(index: u32) -> PartitionId {
-    PartitionId { network: name("n"), index }
+    PartitionId::new(name("n"), index)
 }
 
 fn grant(index: u32, worker: &str, session: SessionId) -> Command {

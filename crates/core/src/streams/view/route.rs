@@ -10,7 +10,7 @@ use crate::{
         name::Name,
     },
     registry::{
-        shard_set::{initial_count, shard_number},
+        set::{Set, former, workers::initial_count},
         standbys::{Replicas, Standby},
         status::{OwnerState, PartitionStatus},
     },
@@ -70,6 +70,8 @@ pub struct Route {
     pub standbys: Vec<Standby>,
     /// Why the last standby failed, until another is ready.
     pub standby_error: String,
+    /// Whether it is in a named set. Its name is that of `partition` then, and it has no shard number or counts.
+    pub is_named: bool,
 }
 
 /// Returns the route of a partition that has no owner and is not a shard.
@@ -91,6 +93,7 @@ pub fn unowned_route(partition: PartitionId) -> Route {
         error: String::new(),
         standbys: Vec::new(),
         standby_error: String::new(),
+        is_named: false,
     }
 }
 
@@ -108,11 +111,11 @@ pub(super) fn route(source: &dyn Source, id: &PartitionId) -> Option<Route> {
     let replicas = replicas_of(id);
 
     let mut route = unowned_route(id.clone());
-    route.set_shards(partition, &replicas);
+    route.set_shards(source, partition, &replicas);
     match replicas.parent {
         None => route.set_server(source, partition, replicas),
         Some(index) => {
-            let parent = PartitionId { index, ..id.clone() };
+            let parent = id.sibling(index);
             route.served_by = parent.clone();
             read(source, &parent, |it: &Partition| {
                 route.set_server(source, it, replicas_of(&parent))
@@ -127,18 +130,26 @@ pub(crate) fn with_children(source: &dyn Source, id: &PartitionId) -> Vec<Partit
     let split =
         read(source, id, |it: &Replicas| it.splits_into.zip(it.shard_counts.last().copied()));
     let Some((new_count, old_count)) = split.flatten() else { return vec![id.clone()] };
-    let indexes = (id.index..new_count).step_by(old_count as usize);
-    indexes.map(|index| PartitionId { index, ..id.clone() }).collect()
+    let indexes = (id.index()..new_count).step_by(old_count as usize);
+    indexes.map(|index| id.sibling(index)).collect()
 }
 
 impl Route {
-    fn set_shards(&mut self, partition: &Partition, replicas: &Replicas) {
-        let Some(initial) = initial_count(&self.partition.network, &partition.requires) else {
-            return;
+    /// What this reads of the set never changes, so only the partition's own records affect its route.
+    fn set_shards(&mut self, source: &dyn Source, partition: &Partition, replicas: &Replicas) {
+        let id = &self.partition;
+        let (initial, shards) = match read(source, &id.network, Set::clone) {
+            Some(set) if set.is_named => return self.is_named = true,
+            Some(set) => (Some(set.initial_count), vec![id.index()]),
+            None => (
+                initial_count(&id.network, &partition.requires),
+                former::shards(&partition.processes).collect(),
+            ),
         };
+        let Some(initial) = initial else { return };
         let resized = replicas.splits_into.or(replicas.shard_counts.last().copied());
 
-        self.shards = partition.processes.iter().filter_map(|it| shard_number(&it.id)).collect();
+        self.shards = shards;
         self.shard_count = resized.unwrap_or(initial);
         self.initial_shard_count = initial;
     }

@@ -186,7 +186,7 @@ fn a_request_needs_a_pool_a_tenant_a_holder_and_an_amount() {
     assert_eq!(reason(&|it| it.epoch = Some(Epoch::default())).0, Reason::InvalidField);
     let absent = SessionId { revision: quorate_core::Revision(99), ..session };
     assert_eq!(reason(&|it| it.holder = Holder::Session(absent)).0, Reason::SessionExpired);
-    let partition = PartitionId { network: name("n"), index: 0 };
+    let partition = PartitionId::new(name("n"), 0);
     let of_partition = Holder::Partition(partition);
     assert_eq!(reason(&|it| it.holder = of_partition.clone()).0, Reason::NotFound);
 }
@@ -345,7 +345,7 @@ fn what_a_session_holds_is_free_at_the_revision_at_which_it_ends() {
 }
 
 fn partition(index: u32) -> PartitionId {
-    PartitionId { network: name("n"), index }
+    PartitionId::new(name("n"), index)
 }
 
 /// Two partitions that need four CPUs each, and a worker that gives six.

@@ -110,7 +110,7 @@ pub(crate) fn command(state: &State, act: &PoolAct, which: u8) -> Command {
         PoolAct::Delete(name) => Command::DeletePool { name },
         PoolAct::Request(pool, tenant, amount, partition) => {
             let holder = match partition {
-                Some(index) => Holder::Partition(PartitionId { network: name("n"), index }),
+                Some(index) => Holder::Partition(PartitionId::new(name("n"), index)),
                 None => Holder::Session(sessions::nth(state, which)),
             };
             let (priority, epoch) = (u32::from(which), None);
@@ -141,7 +141,7 @@ pub(crate) fn command(state: &State, act: &PoolAct, which: u8) -> Command {
             Command::ReportLoads { loads: vec![(of, Load { load_ppm })] }
         }
         PoolAct::Require(network, all) => {
-            let of = |index| PartitionId { network: network.clone(), index };
+            let of = |index| PartitionId::new(network.clone(), index);
             let mut partitions: Vec<_> = all.into_iter().map(of).collect();
             if partitions.is_empty() {
                 let known = state.records_of(Kind::Partition);

@@ -24,7 +24,7 @@ fn cpus(count: u64) -> Resources {
 }
 
 fn of(index: u32) -> PartitionId {
-    PartitionId { network: name("n"), index }
+    PartitionId::new(name("n"), index)
 }
 
 fn refused(state: &mut State, command: &Command) -> (Reason, String, String) {
@@ -98,7 +98,7 @@ fn required(state: &State) -> Vec<(u32, String, u64)> {
             let pool = key.as_allocation().unwrap().pool;
             let source = format!("{pool} {}", allocation.tenant);
             let cpu = allocation.amount.get(&name("cpu"));
-            allocation.required.then_some((id.index, source, cpu))
+            allocation.required.then_some((id.index(), source, cpu))
         })
         .collect();
     found.sort();

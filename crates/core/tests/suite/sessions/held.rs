@@ -88,7 +88,7 @@ fn network(partitions: u32) -> Command {
 }
 
 fn id(index: u32) -> PartitionId {
-    PartitionId { network: name("n"), index }
+    PartitionId::new(name("n"), index)
 }
 
 fn grant(worker: &str, session: SessionId, partitions: std::ops::Range<u32>) -> Command {
@@ -380,7 +380,7 @@ fn a_network_that_was_applied_can_go() {
     done(&mut state, &meshed(6));
     done(&mut state, &grant("w", session, 0..6));
     let load = |index| {
-        let id = PartitionId { network: name("n"), index };
+        let id = PartitionId::new(name("n"), index);
         (LoadId::Partition(id), quorate_core::Load { load_ppm: 1 })
     };
     done(&mut state, &Command::ReportLoads { loads: (0..6).map(load).collect() });

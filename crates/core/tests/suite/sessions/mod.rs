@@ -57,7 +57,7 @@ fn worker() -> impl Strategy<Value = Name> {
 
 fn partition() -> impl Strategy<Value = PartitionId> {
     (select(vec!["n", "m"]), 0..3_u32)
-        .prop_map(|(network, index)| PartitionId { network: Name::new(network).unwrap(), index })
+        .prop_map(|(network, index)| PartitionId::new(Name::new(network).unwrap(), index))
 }
 
 pub(crate) fn act() -> impl Strategy<Value = SessionAct> {
@@ -154,7 +154,7 @@ pub(crate) fn command(state: &State, act: &SessionAct, session: SessionId) -> Co
         }
         SessionAct::Report(name, load_ppm) => {
             let network = Name::new("n").unwrap();
-            let partition = LoadId::Partition(PartitionId { network, index: 0 });
+            let partition = LoadId::Partition(PartitionId::new(network, 0));
             let load = Load { load_ppm };
             Command::ReportLoads { loads: vec![(LoadId::Worker(name), load), (partition, load)] }
         }
@@ -241,7 +241,7 @@ fn scale(state: &State, which: usize, at: usize, more: u32) -> Command {
             let placed = &partition.processes[at % partition.processes.len()];
             (id.clone(), placed.id.clone())
         }
-        None => (PartitionId { network: network.clone(), index: 0 }, network),
+        None => (PartitionId::new(network.clone(), 0), network),
     };
     let least = match state.get(&Key::network(&id.network)).map(|record| &record.value) {
         Some(Record::Network(network)) => {
@@ -252,7 +252,7 @@ fn scale(state: &State, which: usize, at: usize, more: u32) -> Command {
     };
     let basis = Basis::of(state, [Key::partition(&id), Key::network(&id.network)]);
     let parallelism = least + more;
-    let changes = vec![ScaledProcess { partition: id.index, process, parallelism }];
+    let changes = vec![ScaledProcess { partition: id.index(), process, parallelism }];
     Command::ScaleProcesses(ScaleProcesses { network: id.network, changes, basis })
 }
 

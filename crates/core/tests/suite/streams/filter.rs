@@ -11,15 +11,15 @@ use crate::generate::{entry_key, network_name, range, run, steps};
 fn belongs(key: &Key) -> Option<(Name, Vec<u32>)> {
     let text = std::str::from_utf8(&key.bytes).ok()?;
     match key.kind {
-        Kind::Network | Kind::Described => Some((Name::new(text).ok()?, vec![])),
+        Kind::Network | Kind::Set | Kind::Described => Some((Name::new(text).ok()?, vec![])),
         Kind::Partition | Kind::Throughput => {
-            PartitionId::parse(text).map(|id| (id.network, vec![id.index]))
+            PartitionId::parse(text).map(|id| (id.network.clone(), vec![id.index()]))
         }
         Kind::Connection | Kind::ConnectionStatus => {
             ConnectionId::parse(text).map(|id| (id.network, vec![id.from, id.to]))
         }
         Kind::Load => match LoadId::parse(text)? {
-            LoadId::Partition(id) => Some((id.network, vec![id.index])),
+            LoadId::Partition(id) => Some((id.network.clone(), vec![id.index()])),
             LoadId::Connection(id) => Some((id.network, vec![id.from, id.to])),
             LoadId::Worker(_) | LoadId::Allocation(_) => None,
         },
@@ -29,7 +29,7 @@ fn belongs(key: &Key) -> Option<(Name, Vec<u32>)> {
 
 fn any_filter() -> impl Strategy<Value = Filter> {
     let partition =
-        (network_name(), 0..3_u32).prop_map(|(network, index)| PartitionId { network, index });
+        (network_name(), 0..3_u32).prop_map(|(network, index)| PartitionId::new(network, index));
     (
         proptest::collection::vec(proptest::sample::select(Kind::ALL.to_vec()), 0..3),
         prop_oneof![Just(bytes::Bytes::new()), entry_key()],
@@ -57,7 +57,7 @@ proptest! {
                 && key.bytes.starts_with(&filter.key_prefix)
                 && (filter.network.is_none() || filter.network == network)
                 && filter.partition.as_ref().is_none_or(|partition| {
-                    network.as_ref() == Some(&partition.network) && touched.contains(&partition.index)
+                    network.as_ref() == Some(&partition.network) && touched.contains(&partition.index())
                 });
             prop_assert_eq!(filter.matches_key(key), expected, "{}", key);
         }
@@ -82,7 +82,7 @@ fn a_name_is_no_prefix_of_another() {
     assert!(filter.matches_key(&key("net/0")));
     assert!(!filter.matches_key(&key("net.2/0")));
     assert!(!filter.matches_key(&Key::entry("net/0")));
-    let one = PartitionId { network: Name::new("net").unwrap(), index: 1 };
+    let one = PartitionId::new(Name::new("net").unwrap(), 1);
     let filter = Filter { partition: Some(one.clone()), ..Filter::default() };
     let connection = |text: &str| Key { kind: Kind::Connection, bytes: text.to_owned().into() };
     assert!(filter.matches_key(&Key::partition(&one)));

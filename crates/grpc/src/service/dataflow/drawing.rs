@@ -32,10 +32,10 @@ impl Graph {
         let of = |kind| KeyRange::in_network(kind, network);
         let (partitions, connections) = (of(Kind::Partition), of(Kind::Connection));
         let partitions =
-            state.range(&partitions).filter_map(|(key, _)| Some(key.as_partition()?.index));
+            state.range(&partitions).filter_map(|(key, _)| Some(key.as_partition()?.index()));
         let numbers: BTreeMap<u32, usize> =
             partitions.enumerate().map(|(at, index)| (index, at)).collect();
-        let id = |index: &u32| PartitionId { network: network.clone(), index: *index }.to_string();
+        let id = |index: &u32| PartitionId::new(network.clone(), *index).to_string();
         let line = |(key, found): (&Key, &Arc<Versioned<Record>>)| {
             let (ends, Record::Connection(connection)) = (key.as_connection()?, &found.value)
             else {

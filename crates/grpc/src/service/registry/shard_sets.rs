@@ -5,7 +5,7 @@ use quorate_core::{
     ShardSetOptions, Stamp, State, apply,
     internal::{
         policy::PolicyCommand,
-        shard_set::{ShardSet, has_options, options_of},
+        shard_set::{ShardSet, check_no_remnant, create, has_options, options_of},
         view::{Rows, View},
     },
     streams::view::{Route, RouteState},
@@ -62,9 +62,10 @@ impl Partitions {
                     false,
                 ));
             }
+            let command = create(&view.state, &wanted, &options);
             drop(view);
 
-            match self.writer.commit(wanted.create(&options), &sender).await {
+            match self.writer.commit(command, &sender).await {
                 Ok((header, _)) => return self.after(header, wanted.name, true, &sender).await,
                 // Somebody else has just taken the name.
                 Err(status) if has_reason(&status, quorate_proto::Reason::StalePlan) => {}
@@ -203,7 +204,7 @@ fn exists(state: &State, wanted: &ShardSet, options: &ShardSetOptions) -> Result
     let found = match ShardSet::find(state, &wanted.name) {
         Ok(found) => found,
         Err(missing) if missing.reason == Reason::NotFound => {
-            return wanted.check_no_remnant(state).map(|()| false);
+            return check_no_remnant(state, wanted).map(|()| false);
         }
         Err(other_kind) => return Err(taken("name", other_kind.message)),
     };

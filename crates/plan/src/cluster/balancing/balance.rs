@@ -100,7 +100,7 @@ impl Candidates {
             (held << 20) / i128::from(usage.size(partition, &draft.totals).max(1))
         };
         // By index within the network, so that the first few are of all networks.
-        let index = |partition: u32| usage.view.partitions[partition as usize].id.index;
+        let index = |partition: u32| usage.view.partitions[partition as usize].id.index();
         let mut movable: Vec<_> = free.map(|it| (hold(it), index(it), it)).collect();
         movable.sort_unstable_by_key(|it| Reverse(*it));
         let movable = movable.into_iter().map(|(.., partition)| partition).collect();

@@ -187,7 +187,7 @@ impl ClusterView {
             }
             let mut read = from_state::partitions_in(state, self.counted, &implied, name);
             for spec in &mut read {
-                let found = known.binary_search_by_key(&spec.id.index, |it| it.id.index).ok();
+                let found = known.binary_search_by_key(&spec.id.index(), |it| it.id.index()).ok();
                 let same = found.map(|at| &known[at]).filter(|it| it.version == spec.version);
                 spec.rests = same.map_or(spec.rests, |it| it.rests);
             }

@@ -205,7 +205,7 @@ pub(crate) fn partitions_in(
     let records = state.range(&range).filter_map(|(key, record)| typed(key, record));
     let mut partitions: Vec<_> =
         records.filter_map(|it| partition_spec(state, at, implied, it)).collect();
-    partitions.sort_by_cached_key(|it| it.id.index);
+    partitions.sort_by_cached_key(|it| it.id.index());
     partitions
 }
 

@@ -3,9 +3,9 @@
 use quorate_core::{
     AllocationId, AllocationState, Command, Grant, Holder, Key, Owner, PartitionId, PoolChange,
     Record, Reply, RequestAllocation, Resources, SessionId, TenantChange,
+    dataflow::network::options_key,
     fixtures::{chain, name, put, register_worker, resources},
     internal::lease::{Acquire, PoolCommand},
-    registry::network::options_key,
 };
 use quorate_plan::internal::describe_waits;
 
@@ -357,7 +357,7 @@ fn network(
         Record::Entry(r#"{"wait_for_grant":true}"#.into()),
     ));
     leader.apply(Command::ApplyNetwork(applied));
-    let partitions = [0, 1].map(|index| PartitionId { network: name(network), index });
+    let partitions = [0, 1].map(|index| PartitionId::new(name(network), index));
     leader.apply(Command::RequireAllocations { partitions: partitions.to_vec() });
     partitions[..owned].iter().for_each(|it| assign(leader, it, owner));
     partitions

@@ -399,7 +399,7 @@ fn partition_status() -> impl Strategy<Value = PartitionStatus> {
 }
 
 fn partition_id() -> impl Strategy<Value = PartitionId> {
-    (name(), any::<u32>()).prop_map(|(network, index)| PartitionId { network, index })
+    (name(), any::<u32>()).prop_map(|(network, index)| PartitionId::new(network, index))
 }
 
 fn process_throughput() -> impl Strategy<Value = ProcessThroughput> {
@@ -546,7 +546,7 @@ pub(crate) fn watch_spec() -> impl Strategy<Value = WatchSpec> {
         token().prop_map(Start::Resume),
     ];
     let partition =
-        (name(), any::<u32>()).prop_map(|(network, index)| PartitionId { network, index });
+        (name(), any::<u32>()).prop_map(|(network, index)| PartitionId::new(network, index));
     let filter =
         (vec(kind(), 0..3), bytes(), option::of(name()), option::of(partition), option::of(name()))
             .prop_map(|(kinds, key_prefix, network, partition, worker)| Filter {

@@ -39,7 +39,7 @@ pub(super) fn allocation() -> impl Strategy<Value = Allocation> {
     let holder = prop_oneof![
         session().prop_map(Holder::Session),
         (name(), any::<u32>())
-            .prop_map(|(network, index)| Holder::Partition(PartitionId { network, index })),
+            .prop_map(|(network, index)| Holder::Partition(PartitionId::new(network, index))),
     ];
     let grant = (any::<u64>(), revision(), session(), any::<u64>()).prop_map(
         |(restore, revision, session, at_ms)| AllocationGrant {

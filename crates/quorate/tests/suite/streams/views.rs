@@ -35,7 +35,7 @@ async fn a_new_shard_is_routed_to_its_parent_until_that_has_split() {
             let rows = routes.rows();
             let of_key = routes.of_key("cart/17").unwrap();
             for route in rows.iter().filter(|it| it.served_by != it.partition) {
-                let parent = routes.get(&format!("s/{}", route.partition.index % 4)).unwrap();
+                let parent = routes.get(&format!("s/{}", route.partition.index() % 4)).unwrap();
                 assert_eq!(
                     (&route.served_by, route.state, &route.owner),
                     (&parent.partition, parent.state, &parent.owner)

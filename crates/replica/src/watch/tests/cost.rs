@@ -54,7 +54,7 @@ impl World {
 
     fn assign(&mut self, ids: &[PartitionId]) {
         let grant = |id: &PartitionId| {
-            let owner = match (id.network.as_str(), id.index) {
+            let owner = match (id.network.as_str(), id.index()) {
                 ("small", _) | ("large", 0 | 1) => &self.own,
                 _ => &self.other,
             };
@@ -133,7 +133,7 @@ impl World {
 }
 
 fn id(network: &str, index: u32) -> PartitionId {
-    PartitionId { network: name(network), index }
+    PartitionId::new(name(network), index)
 }
 
 fn work(action: impl FnOnce()) -> u64 {
@@ -188,7 +188,7 @@ fn unrelated_changes_cost_the_same_beside_more_subscribers() {
     let before = World::new(1);
     let mut after = before.clone();
     let mut unrelated: Vec<_> = (10..40).map(|index| id("large", index)).collect();
-    let is_own = |id: &PartitionId| id.index < 2;
+    let is_own = |id: &PartitionId| id.index() < 2;
     unrelated.retain(|id| {
         !before.state.connections_of(id).iter().any(|it| it.ends().iter().any(is_own))
     });

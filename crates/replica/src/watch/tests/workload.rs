@@ -23,7 +23,7 @@ pub(super) fn pick<T>(random: &mut StdRng, all: impl IntoIterator<Item = T>) -> 
 }
 
 pub(super) fn any_partition(random: &mut StdRng) -> PartitionId {
-    PartitionId { network: name(pick(random, NETWORKS)), index: pick(random, 0..3) }
+    PartitionId::new(name(pick(random, NETWORKS)), pick(random, 0..3))
 }
 
 /// Applies one command, which may be rejected.

@@ -35,7 +35,7 @@ pub(super) async fn main(mut run: Run) {
 
 async fn hold_and_list(run: &mut Run, client: &Client) -> Result<(), Error> {
     let session = client.open_session(SessionOptions::new(run.ttl)).await?;
-    let partition = PartitionId { network: name(NETWORK), index: run.random.random_range(0..3) };
+    let partition = PartitionId::new(name(NETWORK), run.random.random_range(0..3));
     let holder = if run.random.random() {
         Holder::Partition(partition)
     } else {

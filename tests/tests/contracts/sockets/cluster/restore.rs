@@ -30,7 +30,7 @@ struct Held {
 }
 
 fn partition() -> PartitionId {
-    PartitionId { network: name("net"), index: 0 }
+    PartitionId::new(name("net"), 0)
 }
 
 async fn commit(coordinator: &Coordinator, command: Command) -> Reply {

@@ -78,7 +78,7 @@ async fn a_partition_starts_only_after_its_pool_grants_its_needs() -> Result<()>
     waits.wait_for_grant = true;
     for name in [&first, &second] {
         client.apply_definition(name, NetworkDefinition::new(network()?, waits.clone())).await?;
-        let partition = quorate_core::PartitionId { network: name.clone(), index: 0 };
+        let partition = quorate_core::PartitionId::new(name.clone(), 0);
         if *name == first {
             happens("the first is granted", started(name)).await?;
         } else {

@@ -171,7 +171,7 @@ impl Field {
     /// Moves half of the partitions to a worker, as often as it takes: it may lose its session, too.
     async fn move_half(&mut self, target: &str) -> Result<()> {
         let half = PARTITIONS / 2;
-        let ids = || (0..half).map(|index| PartitionId { network: name("net"), index });
+        let ids = || (0..half).map(|index| PartitionId::new(name("net"), index));
         try_until(async || {
             self.fleet.mend()?;
             match self.client.move_partitions(ids().collect(), Some(&name(target))).await {

@@ -66,7 +66,7 @@ fn owner() -> Owner {
 }
 
 fn key() -> Key {
-    Key::partition(&PartitionId { network: Name::new("net").unwrap(), index: 0 })
+    Key::partition(&PartitionId::new(Name::new("net").unwrap(), 0))
 }
 
 fn processes(parallelism: u32) -> Vec<PlacedProcess> {

@@ -59,7 +59,7 @@ fn at(state: &mut State, sessions: &BTreeMap<Name, SessionId>, began: u64, at: u
     let deviation_ppm = deviation(state);
     let MovePlan { moves, basis, .. } = plan(state, began + at).unwrap();
     let share = |part: u64, whole: u64, most_ppm: u64| part * 1_000_000 <= whole * most_ppm;
-    let moved: u64 = moves.iter().map(|(id, ..)| load(id.index, at)).sum();
+    let moved: u64 = moves.iter().map(|(id, ..)| load(id.index(), at)).sum();
     let all: u64 = (0..PARTITIONS).map(|index| load(index, at)).sum();
     let settings = state.settings();
     let count = moves.len() as u64;
@@ -72,7 +72,7 @@ fn at(state: &mut State, sessions: &BTreeMap<Name, SessionId>, began: u64, at: u
         let release = Command::ReleasePartition { id: partition.clone(), epoch };
         run_at(state, began + at, &release);
         let owner = Owner { worker: to.clone(), session: sessions[&to] };
-        grant(state, began + at, [partition.index].into_iter(), &owner);
+        grant(state, began + at, [partition.index()].into_iter(), &owner);
     }
     Look { at, deviation_ppm, moves: count }
 }

@@ -193,10 +193,10 @@ fn skewed_loads_are_balanced_within_a_fleet_that_is_neither_busiest_nor_idlest()
     }
     cluster.run(40_000);
     let hot = cluster.partitions_of("users-a");
-    let load = |index| if hot.iter().any(|it| it.index == index) { 800_000 } else { 200_000 };
+    let load = |index| if hot.iter().any(|it| it.index() == index) { 800_000 } else { 200_000 };
     cluster.report("users", |index| Some(load(index)));
     assert!(cluster.run(LONG_MS) > 0);
-    let sum = |worker| cluster.partitions_of(worker).iter().map(|it| load(it.index)).sum::<u64>();
+    let sum = |worker| cluster.partitions_of(worker).iter().map(|it| load(it.index())).sum::<u64>();
     let loads = ["users-a", "users-b", "users-c"].map(sum);
     assert!(loads.iter().all(|it| it.abs_diff(4_000_000) <= 400_000), "{loads:?}");
 }
@@ -209,7 +209,7 @@ fn a_joiner_gets_a_share_of_the_load_and_fluctuations_move_nothing() {
         cluster.report("carts", |index| Some(load(index)));
         cluster.start("carts-d");
         assert!(cluster.run(1_200) <= 16);
-        let taken: u64 = cluster.partitions_of("carts-d").iter().map(|it| load(it.index)).sum();
+        let taken: u64 = cluster.partitions_of("carts-d").iter().map(|it| load(it.index())).sum();
         assert!(taken.abs_diff(2_300_000) <= 230_000, "{taken}");
         cluster.changes_leader = true;
         cluster.run(3_000);

@@ -110,7 +110,7 @@ impl Simulation {
     pub(super) fn report(&mut self, network: &str, mut load_ppm: impl FnMut(u32) -> Option<u64>) {
         let ids = self.state.all::<Partition>().map(|(id, _)| id);
         let loads = ids.filter(|id| id.network.as_str() == network).filter_map(|id| {
-            let load = Load { load_ppm: load_ppm(id.index)? };
+            let load = Load { load_ppm: load_ppm(id.index())? };
             Some((LoadId::Partition(id), load))
         });
         self.apply(Command::ReportLoads { loads: loads.collect() });

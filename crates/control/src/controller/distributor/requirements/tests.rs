@@ -151,7 +151,7 @@ fn what_a_pool_has_no_place_for_is_told_again_when_that_may_have_changed() {
     assert_eq!(settle(&mut state, &mut requirements, 100), (1, 1), "another pool has place");
     run(&mut state, &Command::DeleteNetwork { name: name("m") });
     assert_eq!(settle(&mut state, &mut requirements, 100), (0, 0), "that was another pool's");
-    let gone = |index| PartitionId { network: name("n"), index };
+    let gone = |index| PartitionId::new(name("n"), index);
     assert!(state.requirement_is_met(&gone(1)) && !state.requirement_is_met(&gone(2)));
     set(&mut state, "allocations_max", "4");
     assert_eq!(settle(&mut state, &mut requirements, 100).1, 2);

@@ -66,7 +66,9 @@ pub(crate) fn update_statuses(draft: &mut Draft<'_>) {
         let mut versions = BTreeMap::new();
         for id in of_network {
             for end in id.ends() {
-                versions.entry(end.index).or_insert_with(|| draft.versions(&Key::partition(&end)));
+                versions
+                    .entry(end.index())
+                    .or_insert_with(|| draft.versions(&Key::partition(&end)));
             }
             reconcile_status(draft, &mut links, id, [&versions[&id.from], &versions[&id.to]]);
         }

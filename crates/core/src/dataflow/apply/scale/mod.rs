@@ -23,12 +23,10 @@ use crate::{
         name::Name,
         resources::Resources,
     },
-    registry::{
-        apply::{
-            ownership::{not_stale, partition, put},
-            worker::worker,
-        },
-        network::demand,
+    dataflow::network::demand,
+    registry::apply::{
+        ownership::{not_stale, partition, put},
+        worker::worker,
     },
     store::{
         apply::draft::Draft,
@@ -55,7 +53,7 @@ pub(crate) fn scale(draft: &mut Draft<'_>, command: &ScaleProcesses) -> Result<R
     let mut needs = Vec::new();
     let mut changed = 0;
     for (index, wanted) in by_partition(&network, &command.changes)? {
-        let id = PartitionId { network: command.network.clone(), index };
+        let id = PartitionId::new(command.network.clone(), index);
         let key = Key::partition(&id);
         let live = partition(draft, &key).filter(|it| it.state != PartitionState::Deleted);
         let Some(before) = live else {

@@ -17,7 +17,7 @@ fn run(state: &mut State, command: Command) -> Result<Reply, Rejection> {
 }
 
 fn id(index: u32) -> PartitionId {
-    PartitionId { network: name("n"), index }
+    PartitionId::new(name("n"), index)
 }
 
 /// Worker `w` with so much cpu owns everything.

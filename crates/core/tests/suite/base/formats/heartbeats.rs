@@ -21,5 +21,8 @@ pub(super) fn add(golden: &mut Golden) {
     ];
     golden.add("heartbeats.commands", &commands.map(Command::Policy));
     golden.add("heartbeats.guard", &Guard::Token { id: partition("n/3"), token: 7 });
-    golden.add("heartbeats.set", &ShardSet::new("n", 2).unwrap().spec());
+    golden.add(
+        "heartbeats.set",
+        &quorate_core::internal::shard_set::former::spec(&ShardSet::new("n", 2).unwrap()),
+    );
 }

@@ -19,7 +19,7 @@ pub(super) fn state() -> State {
     for network in ["n", "m"] {
         accept(&mut state, &Command::ApplyNetwork(chain(network, 3)));
         let grants = owners.iter().zip(0..).map(|(owner, index)| Grant {
-            partition: PartitionId { network: name(network), index },
+            partition: PartitionId::new(name(network), index),
             owner: owner.clone(),
         });
         accept(&mut state, &Command::AssignPartitions { grants: grants.collect() });

@@ -202,7 +202,7 @@ fn commands() -> Vec<Command> {
         guards: vec![
             Guard::Session(session()),
             Guard::Partition {
-                id: PartitionId { network: name("net"), index: 1 },
+                id: PartitionId::new(name("net"), 1),
                 epoch: Epoch { restore: RestoreEpoch(2), revision: Revision(12) },
             },
         ],
@@ -223,7 +223,7 @@ fn commands() -> Vec<Command> {
     .chain(session_commands())
     .chain(pool_commands())
     .chain([Command::ReportThroughput {
-        seen: vec![(PartitionId { network: name("net"), index: 1 }, throughput())],
+        seen: vec![(PartitionId::new(name("net"), 1), throughput())],
     }])
     .chain([Command::ReshapeNetwork(ReshapeNetwork {
         network: ApplyNetwork {
@@ -242,7 +242,7 @@ fn described() -> DescribedPartitions {
 }
 
 fn session_commands() -> Vec<Command> {
-    let partition = || PartitionId { network: name("net"), index: 1 };
+    let partition = || PartitionId::new(name("net"), 1);
     let epoch = Epoch { restore: RestoreEpoch(2), revision: Revision(12) };
     let worker = RegisterWorker {
         name: name("w1"),

@@ -35,7 +35,7 @@ fn preemption() -> Preemption {
 pub(super) fn pool_records() -> Vec<(&'static str, Record)> {
     let epoch = Epoch { restore: RestoreEpoch(1_700_000_000), revision: Revision(12) };
     let grant = AllocationGrant { epoch, session: session(), at_ms: 1_700_000_000_000 };
-    let of_partition = Holder::Partition(PartitionId { network: name("net"), index: 1 });
+    let of_partition = Holder::Partition(PartitionId::new(name("net"), 1));
     let allocation = |holder, state, required| {
         Record::Allocation(Arc::new(Allocation {
             tenant: name("a"),
@@ -64,7 +64,7 @@ pub(super) fn pool_commands() -> Vec<Command> {
         tenant: name("a"),
         amount: resources(),
         priority: 3,
-        holder: Holder::Partition(PartitionId { network: name("net"), index: 1 }),
+        holder: Holder::Partition(PartitionId::new(name("net"), 1)),
         epoch: Some(epoch),
     };
     let end = |why| GrantEnd { id: id.clone(), epoch, why };
@@ -81,8 +81,6 @@ pub(super) fn pool_commands() -> Vec<Command> {
         Command::ReportLoads {
             loads: vec![(LoadId::Allocation(id.clone()), Load { load_ppm: 1 })],
         },
-        Command::RequireAllocations {
-            partitions: vec![PartitionId { network: name("net"), index: 1 }],
-        },
+        Command::RequireAllocations { partitions: vec![PartitionId::new(name("net"), 1)] },
     ]
 }

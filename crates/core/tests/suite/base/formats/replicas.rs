@@ -15,8 +15,7 @@ use quorate_core::{
 use super::Golden;
 
 pub(super) fn add(golden: &mut Golden) {
-    let (restore, revision, id) =
-        (RestoreEpoch(1), Revision(2), PartitionId { network: name("n"), index: 3 });
+    let (restore, revision, id) = (RestoreEpoch(1), Revision(2), PartitionId::new(name("n"), 3));
     let (session, since) = (SessionId { restore, revision }, Epoch { restore, revision });
     let steps =
         [ReplicaStep::Add, ReplicaStep::Retire, ReplicaStep::Drop].map(|step| step(name("b")));

@@ -5,7 +5,7 @@ use quorate_core::{
     SessionId, State, digest,
     internal::{
         owned_by, replicas,
-        shard_set::{initial_count, lineage, shard_number},
+        shard_set::{initial_count, lineage},
         status::{self, Report, is_release_known},
     },
 };
@@ -90,7 +90,7 @@ fn describe(
 ) -> Option<v1::OwnedShard> {
     let mut shard = v1::OwnedShard {
         partition: key.text().into_owned(),
-        shard: shard_number(&partition.processes.first()?.id)?,
+        shard: key.as_partition()?.index(),
         token: partition.epoch?.token(),
         release: partition.state != PartitionState::Assigned,
         shard_count: initial_count(&request.set, &partition.requires)?,

@@ -6,7 +6,7 @@ use quorate_control::network::summary;
 use quorate_core::{
     ConnectionId, Key, KeyRange, Kind, Name, Need, Network, Partition, PartitionId,
     RecordValue as _, Resources, State,
-    internal::{Visible, range_need, shard_set::ShardSet},
+    internal::{Visible, range_need, shard_set::former},
 };
 use quorate_plan::internal::{DescribedHold, describe_holds};
 use quorate_proto::{
@@ -67,7 +67,7 @@ impl List for v1::ListShardSetsRequest {
         let response = Self::Response {
             header,
             shard_sets: pager.records(state, &KeyRange::all(Kind::Network), |key, found| {
-                let set = ShardSet::of(&key.id::<Network>()?, &Network::of(&found.value)?.spec)?;
+                let set = former::of(&key.id::<Network>()?, &Network::of(&found.value)?.spec)?;
                 Some(shard_sets::summary(state, &set))
             }),
         };

@@ -192,7 +192,7 @@ fn route_of_key(listing: &Listing<'_>, key: &[u8]) -> Option<v1::Route> {
     let mut all = listing.rows.list(View::Routes, &listing.subjects, listing.at).peekable();
     let first = Route::of(&all.peek()?.1.value)?;
     let shard = shard_of_key(key, first.shard_count)?;
-    let usual = Key::of::<Route>(&PartitionId { index: shard, ..first.partition.clone() });
+    let usual = Key::of::<Route>(&first.partition.sibling(shard));
 
     // A shard is in the partition of its number, unless an operator has merged partitions.
     let with_shard =

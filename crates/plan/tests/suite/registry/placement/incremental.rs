@@ -60,7 +60,7 @@ fn worker(number: u8) -> Name {
 }
 
 fn id(number: u8) -> PartitionId {
-    PartitionId { network: name(NETWORKS[usize::from(number % 3)]), index: (number / 3).into() }
+    PartitionId::new(name(NETWORKS[usize::from(number % 3)]), (number / 3).into())
 }
 
 fn register(state: &mut State, name: Name, profile: u8) -> Command {
@@ -101,7 +101,7 @@ fn define(state: &State, network: usize, count: u8, bits: u8) -> Command {
 }
 
 fn traffic(state: &State, id: PartitionId, bytes: u64) -> Option<Command> {
-    let leaving = state.connections_of(&id).into_iter().find(|it| it.from == id.index)?;
+    let leaving = state.connections_of(&id).into_iter().find(|it| it.from == id.index())?;
     let edge = state.connection(&leaving)?.edges.first()?.clone();
     let sent = EdgeThroughput {
         to: edge.to,

@@ -61,7 +61,7 @@ fn network(state: &mut State, text: &str, needs: &[u64]) {
 }
 
 fn id(network: &str, index: u32) -> PartitionId {
-    PartitionId { network: name(network), index }
+    PartitionId::new(name(network), index)
 }
 
 fn assign(state: &mut State, partition: PartitionId, worker: &str, session: SessionId) {

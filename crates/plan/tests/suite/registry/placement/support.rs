@@ -15,7 +15,7 @@ use quorate_core::{PartitionId, Resources, Revision, WorkerState};
 use quorate_plan::cluster::{ClusterView, PartitionSpec, Traffic, WorkerSpec};
 
 pub(crate) fn id(index: u32) -> PartitionId {
-    PartitionId { network: name("p"), index }
+    PartitionId::new(name("p"), index)
 }
 
 /// What a planner was asked, for those who check its answer.

@@ -1,4 +1,4 @@
-//! The ownership policies that a network chooses.
+//! The ownership policies that a set or a network chooses.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,15 +9,16 @@ use crate::{
         level::{WITH_POLICIES, WITH_REPLICAS},
         name::Name,
     },
-    registry::{network::options_key, policy::timing::MEMORY_MS, standbys::STANDBYS_MAX},
-    store::{record::Entry, state::State},
+    keys::reserved::options_key,
+    registry::{policy::timing::MEMORY_MS, set::Set, standbys::STANDBYS_MAX},
+    store::{record::Entry, rejection::Rejection, state::State},
 };
 
 /// The longest restart grace, warm-up and release deadline.
 pub const HOLD_MS_MAX: u64 = MEMORY_MS;
 
 extensible! {
-    /// How a network's partitions change owners. Durations are from 1 ms to one hour.
+    /// How the partitions of a set or network change owners. Durations are from 1 ms to one hour.
     pub struct OwnershipOptions {
         /// How long a partition waits for an owner that has stopped or expired. None: it fails over at once.
         1 => restart_grace_ms: Option<u64>, since WITH_POLICIES;
@@ -55,15 +56,33 @@ impl OwnershipOptions {
             ("release_deadline_ms", self.release_deadline_ms),
         ]
     }
+
+    /// Checks the bounds of a set's options.
+    pub(crate) fn validate(&self) -> Result<(), Rejection> {
+        for (field, ms) in self.durations() {
+            if ms.is_some_and(|ms| !(1..=HOLD_MS_MAX).contains(&ms)) {
+                let rule = format!("must be at most {HOLD_MS_MAX}, which is one hour");
+                return Err(Rejection::invalid(format!("options.{field}"), rule));
+            }
+        }
+        if self.standbys > STANDBYS_MAX {
+            let rule = format!("must be at most {STANDBYS_MAX}");
+            return Err(Rejection::invalid("options.standbys", rule));
+        }
+        Ok(())
+    }
 }
 
-/// Returns a network's ownership options. Invalid ones, which only a direct write of the entry can store, count as
+/// Returns the ownership options of a set or network. A network has them in an entry. Invalid ones, which only a direct write of the entry can store, count as
 /// defaults.
 #[must_use]
 pub fn ownership_options(state: &State, network: &Name) -> OwnershipOptions {
     #[derive(Deserialize)]
     struct Part {
         ownership: OwnershipOptions,
+    }
+    if let Some(set) = state.value::<Set>(&Key::set(network)) {
+        return set.ownership.clone();
     }
     let entry = state.value::<Entry>(&Key::entry(options_key(network)));
     let part = entry.and_then(|it| serde_json::from_slice::<Part>(&it.value).ok());

@@ -7,10 +7,8 @@
 //! - processes of one affinity group are in one partition, those of one anti-affinity group in
 //!   different ones; no partition requires two values of one label;
 //! - its connections join two different partitions and carry exactly the edges that cross;
-//! - an owner is a worker that is not down and holds the named session, with an epoch no newer than
-//!   the state; a partition without an owner is unassigned;
-//! - a deleted partition (tombstone) has an owner, and is ignored by the other checks;
-//! - no partitions or connections exist without their network; a `DescribedPartitions` record
+//! - a deleted partition (tombstone) is ignored;
+//! - no connections exist without their network, and no partitions without a network or set; a `DescribedPartitions` record
 //!   belongs to an existing network and differs from its current partitioning.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,14 +20,11 @@ use crate::{
         resources::Resources,
     },
     cluster::setting::Settings,
-    registry::described::DescribedPartitions,
+    dataflow::network::described::DescribedPartitions,
     store::{
         invariant::Report,
         kind::TypedRecord,
-        record::{
-            Network, NetworkSpec, Owner, Partition, PartitionState, Process, ProcessEdge, Record,
-            WorkerState,
-        },
+        record::{Network, NetworkSpec, Partition, PartitionState, Process, ProcessEdge},
         state::State,
     },
 };
@@ -48,11 +43,12 @@ pub(crate) fn check(state: &State, report: &mut Report) {
     for (key, versioned) in crate::store::invariant::non_entry_records(state) {
         match TypedRecord::new(key, &versioned.value) {
             TypedRecord::Network(Some(name), network) => _ = networks.insert(name, network),
-            TypedRecord::Partition(Some(PartitionId { network, index }), partition) => {
-                check_owner(state, key, partition, report);
-                if partition.state != PartitionState::Deleted {
-                    parts.entry(network).or_default().partitions.insert(index, partition);
-                }
+            TypedRecord::Partition(Some(id), partition)
+                if partition.state != PartitionState::Deleted
+                    && state.get(&Key::set(&id.network)).is_none() =>
+            {
+                let number = id.index();
+                parts.entry(id.network).or_default().partitions.insert(number, partition);
             }
             TypedRecord::Connection(Some(ConnectionId { network, from, to }), connection) => {
                 let connections = &mut parts.entry(network).or_default().connections;
@@ -76,34 +72,6 @@ pub(crate) fn check(state: &State, report: &mut Report) {
     }
     for name in parts.keys() {
         report.require(false, name, format_args!("partitions or connections without a network"));
-    }
-}
-
-fn check_owner(state: &State, key: &Key, partition: &Partition, report: &mut Report) {
-    if let Some(owner) = &partition.owner {
-        let worker = state.get(&Key::worker(&owner.worker)).map(|record| &record.value);
-        let live = match worker {
-            Some(Record::Worker(worker)) => {
-                worker.state != WorkerState::Down && worker.session == Some(owner.session)
-            }
-            _ => false,
-        };
-        let Owner { worker, session } = owner;
-        report.require(
-            live,
-            key,
-            format_args!("its owner {worker} exists, is not down and holds session {session}"),
-        );
-        let granted = partition.epoch.is_some();
-        report.require(granted, key, format_args!("an owned partition has an epoch"));
-    }
-    let owned = partition.state != PartitionState::Unassigned;
-    let fits = owned == partition.owner.is_some();
-    report.require(fits, key, format_args!("it is {:?} as its owner says", partition.state));
-    if let Some(epoch) = partition.epoch {
-        let past =
-            epoch.restore <= state.identity().restore_epoch && epoch.revision <= state.revision();
-        report.require(past, key, format_args!("its epoch {epoch} is no newer than the state"));
     }
 }
 
@@ -133,7 +101,7 @@ fn check_partitions(name: &Name, spec: &NetworkSpec, parts: &Parts<'_>, report: 
     spec.processes.iter().for_each(|it| total.add(&it.needs, it.parallelism.min));
     let (mut placed_total, mut loads) = (0, Vec::new());
     for (index, partition) in &parts.partitions {
-        let id = PartitionId { network: name.clone(), index: *index };
+        let id = PartitionId::new(name.clone(), *index);
         let sorted = partition.processes.is_sorted_by(|a, b| a.id < b.id);
         let filled = !partition.processes.is_empty();
         report.require(sorted && filled, &id, format_args!("its processes are some, by id"));
@@ -164,7 +132,7 @@ fn check_constraints(name: &Name, spec: &NetworkSpec, parts: &Parts<'_>, report:
     let processes: BTreeMap<&Name, &Process> = spec.processes.iter().map(|p| (&p.id, p)).collect();
     let mut homes: BTreeMap<&Name, u32> = BTreeMap::new();
     for (index, partition) in &parts.partitions {
-        let id = PartitionId { network: name.clone(), index: *index };
+        let id = PartitionId::new(name.clone(), *index);
         let members = partition.processes.iter().filter_map(|placed| processes.get(&placed.id));
         let (mut required, mut groups) = (BTreeSet::new(), Vec::new());
         for process in members {

@@ -3,12 +3,16 @@
 //! Used by apply, and by callers that want to fail early. Errors refer to fields by their position
 //! in the caller's input. Must not know how networks are partitioned.
 
+pub mod constraint;
+pub(crate) mod described;
+pub(crate) mod invariant;
+
 use std::collections::BTreeMap;
 
+pub use crate::keys::reserved::options_key;
 use crate::{
     base::{name::Name, resources::Resources},
     cluster::setting::Settings,
-    keys::reserved::network_key,
     store::{
         record::{NetworkSpec, PartitionPolicy, Process, ProcessEdge},
         rejection::Rejection,
@@ -177,13 +181,6 @@ fn add_demand(
         })?;
     }
     Ok(())
-}
-
-/// Returns the key of the entry that holds a network's options, which are not part of its spec:
-/// scaling and worker configuration.
-#[must_use]
-pub fn options_key(network: &Name) -> String {
-    network_key(&network, "options")
 }
 
 /// Returns the total demand of the processes at their minimum parallelism.

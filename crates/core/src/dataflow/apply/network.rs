@@ -13,7 +13,7 @@ use std::{
     sync::Arc,
 };
 
-use super::{ownership, policy, resize};
+use super::former_set;
 use crate::{
     allocations::apply::{pool, requirement},
     base::{
@@ -25,11 +25,12 @@ use crate::{
     },
     cluster::setting::Settings,
     connections::connection::Connection,
-    dataflow::shard::{Shard, logical_name},
+    dataflow::{
+        network::{constraint, demand, described::DescribedPartitions},
+        shard::{Shard, logical_name},
+    },
     registry::{
-        constraint,
-        described::DescribedPartitions,
-        network::demand,
+        apply::{ownership, policy, resize},
         policy::{BreakerOf, LostPools},
     },
     store::{
@@ -63,7 +64,8 @@ pub(crate) fn store(
     network: &ApplyNetwork,
     described: Option<&DescribedPartitions>,
 ) -> Result<(ApplyOutcome, Generation), Rejection> {
-    let restored = resize::restore(draft, network);
+    former_set::refuse_change(draft.state(), network)?;
+    let restored = former_set::restore(draft, network);
     let made = make(draft, restored.as_ref().unwrap_or(network))?;
     if made.0 == ApplyOutcome::Updated {
         resize::refuse_if_resized(draft.state(), &network.name)?;
@@ -204,7 +206,7 @@ fn partitions(
         members.entry(*partition).or_default().push(process);
     }
     let record = |(index, members): (u32, Vec<&Process>)| {
-        let key = Key::partition(&PartitionId { network: network.clone(), index });
+        let key = Key::partition(&PartitionId::new(network.clone(), index));
         let (owner, epoch, state, target) = match draft.get(&key).map(|record| &record.value) {
             Some(Record::Partition(kept)) => {
                 // The owner of a deleted partition must release it before it can be granted again.
@@ -277,7 +279,7 @@ fn tombstones_for_moved_processes(
     let known = draft.range(&range).filter_map(|(key, record)| Some((key, of(&record.value)?)));
     let known: Vec<(&Key, Arc<Partition>)> = known.collect();
     let keys = known.iter().map(|(key, _)| *key).chain(partitions.keys());
-    let indices = keys.filter_map(Key::as_partition).map(|id| id.index);
+    let indices = keys.filter_map(Key::as_partition).map(|id| id.index());
     let free = indices.max().map_or(0, |last| last.saturating_add(1))..;
     let left = known.into_iter().filter_map(|(key, before)| {
         // A partition that is removed entirely becomes a tombstone itself.
@@ -299,7 +301,7 @@ fn tombstones_for_moved_processes(
         })
     });
     let record = |(index, partition)| {
-        let key = Key::partition(&PartitionId { network: network.clone(), index });
+        let key = Key::partition(&PartitionId::new(network.clone(), index));
         (key, Record::Partition(Arc::new(partition)))
     };
     free.zip(left).map(record).collect()

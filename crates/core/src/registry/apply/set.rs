@@ -1,0 +1,206 @@
+//! The commands of shard sets.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use super::{ownership, resize};
+use crate::{
+    base::{
+        key::{Key, KeyRange, Kind, PartitionId},
+        name::Name,
+    },
+    registry::{
+        options::OwnershipOptions,
+        policy::{BreakerOf, DeletedSet, LostPools},
+        set::{SHARDS_MAX, Set, ShardSet, ShardSetOptions, new_partition},
+    },
+    store::{
+        apply::draft::Draft,
+        record::{Partition, PartitionState, Record},
+        rejection::{Reason, Rejection},
+        reply::Reply,
+        state::State,
+    },
+};
+
+pub(crate) fn create(
+    draft: &mut Draft<'_>,
+    name: &Name,
+    count: Option<u32>,
+    options: &ShardSetOptions,
+) -> Result<Reply, Rejection> {
+    let state = draft.state();
+    let wanted = match count {
+        Some(count) => ShardSet::new(name.as_str(), count)?,
+        None => ShardSet::named(name.as_str())?,
+    };
+    let ownership = options.applied_to(&OwnershipOptions::default());
+    ownership.validate()?;
+    if state.get(&Key::set(name)).or_else(|| state.get(&Key::network(name))).is_some() {
+        return Err(Rejection::new(Reason::StalePlan, format!("the name {name} is taken")));
+    }
+    check_no_remnant(state, &wanted)?;
+
+    let restored = count.and_then(|count| resize::restore_counts(draft, name, count, SHARDS_MAX));
+    let set = Set {
+        is_named: wanted.is_named,
+        initial_count: wanted.initial_count,
+        count: restored.unwrap_or(wanted.count),
+        is_resized: restored.is_some(),
+        ownership,
+    };
+    add_shards(draft, name, 0..set.count);
+    put(draft, name, set);
+    Ok(Reply::Changed { changed: 1 })
+}
+
+/// Checks that no worker still holds a shard of a deleted set that had this name, and divided the work differently. That work
+/// would have two owners. A shard with the same work is the same partition, so its next grant waits for the release.
+///
+/// # Errors
+/// Fails with `PreconditionFailed`, and names such a shard.
+pub fn check_no_remnant(state: &State, wanted: &ShardSet) -> Result<(), Rejection> {
+    let counts = state.policy(&DeletedSet(&wanted.name)).filter(|_| !wanted.is_named);
+    for (id, partition) in state.all_in::<Partition>(&wanted.name) {
+        let Some(owner) = &partition.owner else { continue };
+        let is_alike = state.worker(&owner.worker).is_some_and(|it| wanted.is_served_by(it));
+        if !is_alike || counts.is_some() {
+            let message = format!(
+                "worker {} has yet to release {id} of the deleted shard set; try again when it has, or its session has expired",
+                owner.worker
+            );
+            return Err(Rejection::new(Reason::PreconditionFailed, message));
+        }
+    }
+    Ok(())
+}
+
+/// Removes and adds partitions of a named set.
+pub(crate) fn change(
+    draft: &mut Draft<'_>,
+    name: &Name,
+    added: &[String],
+    removed: &[String],
+) -> Result<Reply, Rejection> {
+    let state = draft.state();
+    if !ShardSet::find(state, name)?.is_named {
+        let message = format!(
+            "shard set {name} is hashed, so its shards cannot be added or removed by name; see `quorate shards resize --help`"
+        );
+        return Err(Rejection::new(Reason::PreconditionFailed, message));
+    }
+    let (mut added, mut removed) = (ids(name, "add", added)?, ids(name, "remove", removed)?);
+    if let Some(both) = added.intersection(&removed).next() {
+        return Err(Rejection::invalid("remove", format!("must not have {both}, which is added")));
+    }
+
+    let is_live = |id: &PartitionId| {
+        state.partition(id).is_some_and(|it| it.state != PartitionState::Deleted)
+    };
+    added.retain(|id| !is_live(id));
+    removed.retain(is_live);
+    let size = u64::from(state.partitions_in(name)) + added.len() as u64 - removed.len() as u64;
+    if size > SHARDS_MAX.into() {
+        return Err(Rejection::limit("names", "partitions of a set", size, SHARDS_MAX.into()));
+    }
+
+    for id in &removed {
+        ownership::remove(draft, id);
+    }
+    let fresh = Arc::new(new_partition());
+    for id in &added {
+        add(draft, id, &fresh);
+    }
+    Ok(Reply::Changed { changed: u32::try_from(added.len() + removed.len()).unwrap_or(u32::MAX) })
+}
+
+fn ids(set: &Name, field: &str, names: &[String]) -> Result<BTreeSet<PartitionId>, Rejection> {
+    let id = |(at, name): (usize, &String)| {
+        PartitionId::named(set.clone(), name)
+            .map_err(|fault| Rejection::invalid(format!("{field}[{at}]"), fault.to_string()))
+    };
+    names.iter().enumerate().map(id).collect()
+}
+
+/// Adds the shards with these numbers.
+pub(crate) fn add_shards(draft: &mut Draft<'_>, set: &Name, numbers: impl Iterator<Item = u32>) {
+    let fresh = Arc::new(new_partition());
+    for number in numbers {
+        add(draft, &PartitionId::new(set.clone(), number), &fresh);
+    }
+}
+
+/// Adds a partition. If it is still a tombstone, it has its former owner until that has released it.
+fn add(draft: &mut Draft<'_>, id: &PartitionId, fresh: &Arc<Partition>) {
+    let key = Key::partition(id);
+    let Some(tombstone) = ownership::partition(draft, &key) else {
+        return draft.put(&key, Record::Partition(Arc::clone(fresh)));
+    };
+    let returning = Partition {
+        owner: tombstone.owner.clone(),
+        epoch: tombstone.epoch,
+        state: PartitionState::Releasing,
+        ..new_partition()
+    };
+    ownership::put(draft, &key, returning);
+    ownership::insist_on_release(draft, id);
+}
+
+/// Starts a resize. Idempotent. Counts the shards that are added.
+pub(crate) fn resize(draft: &mut Draft<'_>, name: &Name, count: u32) -> Result<Reply, Rejection> {
+    let state = draft.state();
+    let stored = record(state, name)?;
+    let before = stored.count;
+    if stored.is_named {
+        return Err(resize::refusal(name, "its partitions are added and removed by name"));
+    }
+    if count == before {
+        return Ok(Reply::Changed { changed: 0 });
+    }
+    if state.partitions_in(name) < before {
+        return Err(resize::refusal(name, "its merged partitions have yet to be released"));
+    }
+    let set = ShardSet::of_record(name, stored);
+    resize::check(state, &set, &new_partition().demand, (before, count, SHARDS_MAX))?;
+
+    put(draft, name, Set { count, is_resized: true, ..stored.clone() });
+    add_shards(draft, name, before..count);
+    Ok(resize::begin(draft, name, before, count))
+}
+
+/// Changes some ownership options of a set, and keeps the others.
+pub(crate) fn configure(
+    draft: &mut Draft<'_>,
+    name: &Name,
+    change: &ShardSetOptions,
+) -> Result<Reply, Rejection> {
+    let stored = record(draft.state(), name)?;
+    let ownership = change.applied_to(&stored.ownership);
+    ownership.validate()?;
+    let has_changed = ownership != stored.ownership;
+    if has_changed {
+        put(draft, name, Set { ownership, ..stored.clone() });
+    }
+    Ok(Reply::Changed { changed: has_changed.into() })
+}
+
+pub(crate) fn delete(draft: &mut Draft<'_>, name: &Name) -> Result<Reply, Rejection> {
+    if !record(draft.state(), name)?.is_named {
+        resize::remember_counts(draft, name);
+    }
+    draft.delete(&Key::set(name));
+    draft.forget(&LostPools(name));
+    draft.forget(&BreakerOf(name));
+    for (key, _) in draft.state().range(&KeyRange::in_network(Kind::Partition, name)) {
+        ownership::delete_or_tombstone(draft, key);
+    }
+    Ok(Reply::Changed { changed: 1 })
+}
+
+pub(crate) fn put(draft: &mut Draft<'_>, name: &Name, set: Set) {
+    draft.put(&Key::set(name), Record::Set(Arc::new(set)));
+}
+
+fn record<'a>(state: &'a State, name: &Name) -> Result<&'a Set, Rejection> {
+    let missing = || Rejection::new(Reason::NotFound, format!("there is no shard set {name}"));
+    state.value(&Key::set(name)).ok_or_else(missing)
+}

@@ -1,0 +1,240 @@
+//! How the workers of a set register, which is a format that releases and languages share.
+//!
+//! The name of a worker of `carts` begins with `carts.`. Its label `shards:carts` is the count that the set was created with, or
+//! `named`. So a worker does not serve a later set of the same name that divides the work differently. A worker registers in the
+//! same way whichever form its set is stored in.
+
+use std::{collections::BTreeMap, net::SocketAddr};
+
+use super::{Set, ShardSet, former, shards};
+use crate::{
+    base::{
+        id::SessionId,
+        key::{Key, KeyRange, Kind},
+        level::WITH_SETS,
+        name::Name,
+        resources::Resources,
+    },
+    registry::component::{COMPONENT_VALUE, component_label},
+    store::{
+        command::RegisterWorker,
+        kind::RecordValue as _,
+        record::Worker,
+        rejection::{Reason, Rejection},
+        state::State,
+    },
+};
+
+/// The label of a worker that follows resizes. No other worker serves a resized set.
+pub const RESIZABLE_LABEL: (&str, &str) = ("quorate.resizable", "1");
+/// The label of a worker that takes a shard's number from the partition's id. Those of 0.6.0 need the set to be a network.
+pub const SETS_LABEL: (&str, &str) = ("quorate.sets", "1");
+
+pub(crate) const LABEL_PREFIX: &str = "shards:";
+const NAMED: &str = "named";
+
+/// What a worker of a set declares about itself.
+#[derive(Debug, Clone, Default)]
+pub struct WorkerOptions {
+    /// What identifies it across restarts. `None` means its address.
+    pub identity: Option<String>,
+    /// The most shards that it can own.
+    pub capacity: Option<u32>,
+    /// Its label `zone`.
+    pub zone: Option<String>,
+    /// Whether it follows a resize.
+    pub is_resizable: bool,
+}
+
+impl ShardSet {
+    /// Returns the registration of a worker that serves the set at `address`.
+    ///
+    /// # Errors
+    /// Fails like [`worker_name`].
+    pub fn registration(
+        &self,
+        address: &str,
+        options: &WorkerOptions,
+        session: SessionId,
+    ) -> Result<RegisterWorker, Rejection> {
+        let component = (component_label(former::COMPONENT), COMPONENT_VALUE.to_owned());
+        let mut labels = BTreeMap::from([self.label(), component]);
+        labels.insert(SETS_LABEL.0.to_owned(), SETS_LABEL.1.to_owned());
+        if let Some(zone) = &options.zone {
+            labels.insert("zone".to_owned(), zone.clone());
+        }
+        if options.is_resizable {
+            labels.insert(RESIZABLE_LABEL.0.to_owned(), RESIZABLE_LABEL.1.to_owned());
+        }
+        Ok(RegisterWorker {
+            name: worker_name(&self.name, address, options)?,
+            session,
+            address: address.to_owned(),
+            capacity: options.capacity.map(former::needs).unwrap_or_default(),
+            labels,
+        })
+    }
+
+    /// Returns the prefix of the names of the set's workers.
+    #[must_use]
+    pub fn worker_prefix(&self) -> String {
+        worker_prefix(&self.name)
+    }
+
+    /// Returns whether a worker has registered for this set, and not for a deleted one that was divided differently.
+    #[must_use]
+    pub fn is_served_by(&self, worker: &Worker) -> bool {
+        match self.is_named {
+            true => label_value(&self.name, &worker.labels) == Some(NAMED),
+            false => initial_count(&self.name, &worker.labels) == Some(self.initial_count),
+        }
+    }
+
+    /// Returns whether a worker can own the partitions of this set, once the set is a record.
+    #[must_use]
+    pub fn admits(&self, worker: &Worker) -> bool {
+        self.is_served_by(worker)
+            && knows_sets(worker)
+            && (!self.is_resized || is_resizable(worker))
+    }
+
+    /// Returns the set's workers, with or without a session.
+    pub fn workers<'a>(&self, state: &'a State) -> Vec<&'a Worker> {
+        let names = KeyRange::Prefix(Kind::Worker, self.worker_prefix().into());
+        let workers = state.range(&names).filter_map(|(key, _)| state.get(key));
+        let workers = workers.filter_map(|record| Worker::of(&record.value));
+        workers.filter(|worker| self.is_served_by(worker)).collect()
+    }
+
+    /// Counts the set's workers that have a session.
+    #[must_use]
+    pub fn running_workers(&self, state: &State) -> usize {
+        self.workers(state).iter().filter(|worker| worker.session.is_some()).count()
+    }
+
+    /// Returns the label that its workers have.
+    pub(super) fn label(&self) -> (String, String) {
+        let value = if self.is_named { NAMED.to_owned() } else { self.initial_count.to_string() };
+        (shard_set_label(&self.name), value)
+    }
+}
+
+/// Returns whether a worker follows resizes.
+#[must_use]
+pub fn is_resizable(worker: &Worker) -> bool {
+    worker.labels.contains_key(RESIZABLE_LABEL.0)
+}
+
+/// Returns whether a worker can serve a set that is a record.
+#[must_use]
+pub fn knows_sets(worker: &Worker) -> bool {
+    worker.labels.contains_key(SETS_LABEL.0)
+}
+
+/// Returns the set that a worker has registered for.
+#[must_use]
+pub fn set_of(worker: &Worker) -> Option<Name> {
+    Name::new(worker.labels.keys().find_map(|label| label.strip_prefix(LABEL_PREFIX))?).ok()
+}
+
+/// Returns the record to store for a registration. Unless the worker's set is still a network, its capacity counts shards.
+///
+/// # Errors
+/// Fails if the worker needs its set to be a network, and the set is a record.
+pub(crate) fn registered(state: &State, worker: Worker) -> Result<Worker, Rejection> {
+    let Some(set) = set_of(&worker).filter(|_| state.level() >= WITH_SETS) else {
+        return Ok(worker);
+    };
+    if !knows_sets(&worker) && state.value::<Set>(&Key::set(&set)).is_some() {
+        let message = format!(
+            "this worker cannot serve the shard set {set}, which is no longer stored as a network; upgrade its Quorate library"
+        );
+        return Err(Rejection::new(Reason::PreconditionFailed, message));
+    }
+    Ok(if former::find(state, &set).is_some() { worker } else { counting_shards(worker) })
+}
+
+/// Returns a worker whose capacity counts shards, in place of the unit in which it registers.
+pub(crate) fn counting_shards(worker: Worker) -> Worker {
+    let capacity = worker.capacity.iter().map(|(resource, amount)| match resource.as_str() {
+        Resources::CPU_MILLIS => (shards(), (amount / former::NEED).max(1)),
+        _ => (resource.clone(), amount),
+    });
+    Worker { capacity: capacity.collect(), ..worker }
+}
+
+/// Returns the name of the worker that serves `set` at `address`.
+///
+/// # Errors
+/// Fails if nobody could reach the address, the identity is empty, or the capacity is 0.
+pub fn worker_name(set: &Name, address: &str, options: &WorkerOptions) -> Result<Name, Rejection> {
+    let is_wildcard = |at: SocketAddr| at.ip().is_unspecified() || at.port() == 0;
+    if address.is_empty() || address.parse().is_ok_and(is_wildcard) {
+        let rule =
+            format!("cannot be {address:?}: give an address at which others reach this worker");
+        return Err(Rejection::invalid("address", rule));
+    }
+    if options.identity.as_deref() == Some("") {
+        return Err(Rejection::invalid("identity", "must not be empty"));
+    }
+    if options.capacity == Some(0) {
+        return Err(Rejection::invalid("capacity", "must not be 0"));
+    }
+
+    let identity = options.identity.as_deref().unwrap_or(address);
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
+    let mut name = worker_prefix(set) + &identity.replace(|c| !is_plain(c), "-");
+    // Only `host:port` is sure to stay distinct from other addresses.
+    if name.len() > Name::LEN_MAX || !identity.replacen(':', "", 1).chars().all(is_plain) {
+        let hash = format!("-{:08x}", crc32fast::hash(identity.as_bytes()));
+        name.truncate(Name::LEN_MAX - hash.len());
+        name.push_str(&hash);
+    }
+    Name::new(&name).map_err(|error| Rejection::invalid("identity", error.to_string()))
+}
+
+/// Returns the name of the label that a shard set requires of its workers.
+#[must_use]
+pub fn shard_set_label(set: &Name) -> String {
+    format!("{LABEL_PREFIX}{set}")
+}
+
+/// Returns the count that a set was created with, from the labels of one of its workers.
+#[must_use]
+pub fn initial_count(set: &Name, labels: &BTreeMap<String, String>) -> Option<u32> {
+    label_value(set, labels)?.parse().ok()
+}
+
+fn label_value<'a>(set: &Name, labels: &'a BTreeMap<String, String>) -> Option<&'a str> {
+    let is_of_set = |label: &str| label.strip_prefix(LABEL_PREFIX) == Some(set.as_str());
+    labels.iter().find(|(label, _)| is_of_set(label)).map(|(_, value)| value.as_str())
+}
+
+fn worker_prefix(set: &Name) -> String {
+    format!("{set}.")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn name_at(address: &str) -> Result<Name, Rejection> {
+        worker_name(&Name::new("carts").unwrap(), address, &WorkerOptions::default())
+    }
+
+    #[test]
+    fn different_addresses_are_different_workers() {
+        assert_eq!(name_at("10.0.0.7:8080").unwrap().as_str(), "carts.10.0.0.7-8080");
+        assert_ne!(name_at("[1::2:3]:80"), name_at("[1:2::3]:80"));
+        assert_ne!(name_at("http://ä/"), name_at("http://ö/"));
+        let long = "h".repeat(200);
+        assert_ne!(name_at(&format!("{long}:1")), name_at(&format!("{long}:2")));
+    }
+
+    #[test]
+    fn unusable_addresses_are_refused() {
+        for address in ["", "0.0.0.0:8080", "[::]:8080", "10.0.0.7:0"] {
+            assert_eq!(name_at(address).unwrap_err().field, "address");
+        }
+    }
+}
