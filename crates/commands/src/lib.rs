@@ -5,7 +5,7 @@
 //! ```
 //!
 //! A thin entry point: parses the command line, runs the command, and maps its result to an exit
-//! code. When the binary re-executes itself as the [guard](quorate_worker::guard), the supervisor
+//! code. When the binary re-executes itself as the [guard](quorate_supervisor), the supervisor
 //! process of a command, it runs only that.
 
 mod args;
@@ -45,7 +45,7 @@ const PURGE_DELAY_MS: u16 = 25;
 /// Runs the command line of this process. Only for the `quorate` binary.
 #[must_use]
 pub fn main() -> ExitCode {
-    if let Some(code) = quorate_worker::guard::serve_if_guard() {
+    if let Some(code) = quorate_supervisor::serve_if_guard() {
         return code;
     }
     let ran = run(args::parse());

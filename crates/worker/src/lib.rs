@@ -21,7 +21,6 @@ mod directory;
 mod failed;
 mod files;
 pub mod flow;
-pub mod guard;
 mod host;
 mod identity;
 mod link;
@@ -39,6 +38,12 @@ mod testing;
 
 use quorate_platform::backoff;
 
+pub mod guard {
+    //! Supervises the commands of components. A program that runs any must begin `main` with [`serve_if_guard`].
+
+    pub use quorate_supervisor::{Daemons, Ended, Guard, Guarded, How, News, Pace, serve_if_guard};
+}
+
 /// For the `quorate` command and the Python package only.
 #[doc(hidden)]
 pub mod internal {
@@ -47,10 +52,6 @@ pub mod internal {
         directory::replaced_by,
         failed::{DeadLetter, Overflow},
         files::read_lines,
-        guard::{
-            handle::{supervisor_of, survivors_of},
-            tree::{Descendant, descendants, stop_signals},
-        },
         problems::{ReportedProblem, reported_lag, reported_problems},
         process::{Hosting, start_failure},
         source::{Lag, OffsetCheck, Rewind},

@@ -37,7 +37,7 @@ const PORTABLE: &[&str] = &[
 /// Crates and modules that lead to Linux-only calls.
 const SYSTEM_MODULES: &[&str] = &["libc", "linux", "nix", "rustix"];
 /// Crates that may make the calls that Unix systems share. `tests/check-targets` finds those that macOS lacks.
-const UNIX: &[&str] = &["commands", "python", "worker"];
+const UNIX: &[&str] = &["commands", "python", "supervisor", "worker"];
 const LINUX_MODULES: &[&str] = &["libc", "linux"];
 const SYSTEM_PATHS: &[&str] = &["/proc", "/sys"];
 

@@ -10,7 +10,7 @@
 //! ```
 //!
 //! Invariants: no descendant of the command runs once what it holds may have passed to another
-//! client, unless that was forced manually. The [guard](quorate_worker::guard), a supervisor
+//! client, unless that was forced manually. The [guard](quorate_supervisor), a supervisor
 //! process, enforces this even if this process hangs or dies. It returns only after they have all exited.
 
 mod signals;
@@ -32,9 +32,8 @@ use quorate_client::{
     sessions::session::{BootClock, Clock as _},
 };
 use quorate_core::PoolPolicy;
-use quorate_worker::{
-    guard::{Daemons, Ended, Guard, Guarded, How, News, Pace},
-    internal::{descendants, supervisor_of, survivors_of},
+use quorate_supervisor::{
+    Daemons, Ended, Guard, Guarded, How, News, Pace, descendants, supervisor_of, survivors_of,
 };
 use rustix::process::{Pid, Signal, test_kill_process};
 use tokio::{

@@ -17,10 +17,7 @@ use std::fs::File;
 
 use anyhow::{Context as _, Result};
 use nix::unistd;
-use quorate_worker::{
-    guard::{Guard, How},
-    internal::stop_signals,
-};
+use quorate_supervisor::{Guard, How, stop_signals};
 use rustix::{
     process::{Pid, Signal, getpgrp, kill_current_process_group, kill_process_group},
     termios::{tcgetpgrp, tcsetpgrp},

@@ -4,7 +4,7 @@ use std::{convert::Infallible, future::pending, time::Duration};
 
 use quorate_client::{Client, PoolGrant, Start, WatchOptions, internal::Mirror};
 use quorate_core::{Filter, Key, Kind, Pool, PoolPolicy, RecordValue as _};
-use quorate_worker::internal::descendants;
+use quorate_supervisor::descendants;
 use rustix::process::Pid;
 use tokio::{sync::watch, time::sleep};
 

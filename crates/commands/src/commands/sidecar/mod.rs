@@ -6,7 +6,7 @@
 //! ```
 //!
 //! Invariant: a partition is freed only after the program has released it or its process group is
-//! gone. The [guard](quorate_worker::guard) enforces this even if this process hangs or dies.
+//! gone. The [guard](quorate_supervisor) enforces this even if this process hangs or dies.
 //!
 //! The sidecar ends with its program. Restarting both is left to the service manager.
 
@@ -31,7 +31,7 @@ use quorate_client::{
     internal::{HolderOptions, RunLock, when_some},
 };
 use quorate_platform::log;
-use quorate_worker::guard::{How, Pace};
+use quorate_supervisor::{How, Pace};
 use rustix::process::Signal;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 

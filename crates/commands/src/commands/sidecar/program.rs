@@ -9,7 +9,7 @@ use quorate_client::{
     internal::when_some,
     sessions::session::{BootClock, Clock as _},
 };
-use quorate_worker::guard::{Daemons, Guard, Guarded, How, News};
+use quorate_supervisor::{Daemons, Guard, Guarded, How, News};
 use rustix::process::Signal;
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader},

@@ -18,19 +18,22 @@
 //! it, and its owner kills the other descendants. All this needs Linux: elsewhere it holds only for the
 //! command's process group, and only while the guard or its owner runs.
 //!
-//! This module must not know what the lease is for, such as a lock or a partition.
+//! This crate must not know what the lease is for, such as a lock or a partition.
 
 mod channel;
 mod deadline;
-pub(crate) mod handle;
+mod handle;
 mod job;
 mod message;
 mod process;
-pub(crate) mod tree;
+#[cfg(test)]
+mod testing;
+mod tree;
 
 pub use self::{
-    handle::{Guard, Guarded, Pace},
+    handle::{Guard, Guarded, Pace, supervisor_of, survivors_of},
     job::Daemons,
     message::{Ended, How, News},
     process::serve_if_guard,
+    tree::{Descendant, descendants, stop_signals},
 };

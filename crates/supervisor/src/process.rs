@@ -14,8 +14,7 @@ use std::{
     time::Duration,
 };
 
-use quorate_client::sessions::session::{BootClock, Clock as _};
-use quorate_platform::supervision::LeaseTimer;
+use quorate_platform::{lease_time, supervision::LeaseTimer};
 use tokio::{
     runtime::Builder,
     signal::unix::{Signal, SignalKind, signal},
@@ -105,7 +104,7 @@ async fn run(arguments: Arguments) -> io::Result<()> {
     let mut timer = LeaseTimer::new()?;
 
     let mut deadline = Deadline::new(arguments.until, arguments.grace);
-    if !deadline.may_start(BootClock.now()) {
+    if !deadline.may_start(lease_time()) {
         notify(&owner, &News::Late);
         return Ok(());
     }
@@ -138,10 +137,10 @@ async fn guard(
 ) -> How {
     let mut owned = true;
     loop {
-        if let Some(how) = job.poll(BootClock.now()) {
+        if let Some(how) = job.poll(lease_time()) {
             return how;
         }
-        if let Some(signal) = deadline.due(BootClock.now()) {
+        if let Some(signal) = deadline.due(lease_time()) {
             job.signal(signal);
         }
         let next = deadline.next().into_iter().chain(job.next()).min();
@@ -159,7 +158,7 @@ async fn guard(
                     Some(Request::Signal(signal)) => job.signal(signal),
                     None => {
                         owned = false;
-                        deadline.abandon(BootClock.now());
+                        deadline.abandon(lease_time());
                     }
                 }
             }

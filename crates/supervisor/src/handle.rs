@@ -9,8 +9,10 @@ use std::{
     time::Duration,
 };
 
-use quorate_client::sessions::session::{BootClock, Clock as _};
-use quorate_platform::supervision::{clock_variable, own_program};
+use quorate_platform::{
+    lease_time,
+    supervision::{clock_variable, own_program},
+};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group, test_kill_process_group};
 use tokio::process::{Child, ChildStdout, Command};
 
@@ -90,7 +92,10 @@ impl Guard {
     }
 
     /// Like [`Guard::start`], but neither the guard nor the command inherits these environment variables.
-    pub(crate) fn start_without(guarded: Guarded<'_>, variables: &[String]) -> io::Result<Self> {
+    ///
+    /// # Errors
+    /// Fails like [`Guard::start`].
+    pub fn start_without(guarded: Guarded<'_>, variables: &[String]) -> io::Result<Self> {
         let (channel, theirs) = Channel::pair()?;
         channel.send_file(guarded.stdin)?;
         let Guarded {
@@ -104,7 +109,7 @@ impl Guard {
             stdin: _,
             stdout,
         } = guarded;
-        let mark = format!("_QUORATE_JOB_{}_{}", std::process::id(), BootClock.now().as_nanos());
+        let mark = format!("_QUORATE_JOB_{}_{}", std::process::id(), lease_time().as_nanos());
         let program = binary.map_or_else(own_program, |binary| Ok(binary.to_owned()))?;
         let mut guard = Command::new(program);
         for name in variables {
