@@ -33,7 +33,7 @@ pub use crate::{
             validate_config, validate_options,
         },
         shard::{
-            PROTOCOL_LABEL, SHARDS_MAX, Shard, logical_id, logical_name, logical_spec,
+            PROTOCOL_LABEL, SHARDS_MAX, Shard, logical_id, logical_name, logical_spec, replaced_by,
             shard_counts, shard_of, sharded_spec,
         },
     },

@@ -49,7 +49,6 @@ pub mod guard {
 pub mod internal {
     pub use crate::{
         components::hosted,
-        directory::replaced_by,
         failed::{DeadLetter, Overflow},
         files::read_lines,
         problems::{ReportedProblem, reported_lag, reported_problems},

@@ -24,7 +24,7 @@ use quorate_client::{
 use quorate_core::{
     Connection, ConnectionId, Epoch, Filter, Key, Kind, Name, Network, Partition, PartitionId,
     PartitionState, ProcessEdge, Record, Resources, Settings, Worker,
-    internal::{Shard, logical_id, logical_name},
+    internal::{Shard, logical_id, logical_name, replaced_by},
 };
 use quorate_proto::convert::WatchEvent;
 
@@ -396,13 +396,6 @@ impl NetworkView {
         let (messages_max, bytes_max) = (policy.messages_in_flight_max, policy.bytes_in_flight_max);
         WindowLimits { messages_max, bytes_max }
     }
-}
-
-/// Returns a predicate that matches the same logical process as `process` with a different number
-/// of shards.
-pub fn replaced_by(process: &Name) -> impl Fn(&Name) -> bool {
-    let (id, count) = (logical_id(process), Shard::of(process).count);
-    move |it| it.as_str().starts_with(id) && logical_id(it) == id && Shard::of(it).count != count
 }
 
 /// Returns the owner and epoch of a partition.

@@ -40,6 +40,8 @@ const SYSTEM_MODULES: &[&str] = &["libc", "linux", "nix", "rustix"];
 const UNIX: &[&str] = &["commands", "python", "supervisor", "worker"];
 const LINUX_MODULES: &[&str] = &["libc", "linux"];
 const SYSTEM_PATHS: &[&str] = &["/proc", "/sys"];
+/// The commands for locks, pools and sets, which must not need the dataflow crate.
+const WITHOUT_DATAFLOW: &[&str] = &["leased", "lock", "pool", "sidecar"];
 
 /// One parsed source file.
 pub(crate) struct Source {
@@ -53,8 +55,15 @@ pub(crate) struct Source {
 
 type Rule = fn(&Source) -> Vec<String>;
 
-const RULES: &[Rule] =
-    &[module_docs, forbidden_macros, allow_attributes, system_calls, watch_guards, replayed_levels];
+const RULES: &[Rule] = &[
+    module_docs,
+    forbidden_macros,
+    allow_attributes,
+    system_calls,
+    watch_guards,
+    replayed_levels,
+    dataflow_imports,
+];
 
 /// What breaks a rule in any source file. All rules at once: parsing takes longer than they do.
 pub(crate) fn violations(root: &Path) -> Vec<String> {
@@ -134,6 +143,24 @@ fn replayed_levels(source: &Source) -> Vec<String> {
             found.push(format!(
                 ":{line}: only `core` and `storage` may know the feature levels up to {SERVED_MIN}"
             ));
+        }
+    });
+    found
+}
+
+fn dataflow_imports(source: &Source) -> Vec<String> {
+    let module = source.path.with_extension("");
+    let is_in = |name: &&str| module.starts_with(format!("crates/commands/src/commands/{name}"));
+    let mut found = Vec::new();
+    if !WITHOUT_DATAFLOW.iter().any(is_in) {
+        return found;
+    }
+    each_tokens(&source.text, &["quorate_worker"], &mut |window| {
+        if let [TokenTree::Ident(name), ..] = window
+            && name == "quorate_worker"
+        {
+            let line = name.span().start().line;
+            found.push(format!(":{line}: this command must not use the dataflow crate"));
         }
     });
     found
@@ -319,6 +346,15 @@ mod tests {
         let constants = "pub const WITH_A: Level = Level(12); pub const WITH_B: Level = Level(13);
                          pub(crate) const WITH_C: Level = Level(7);";
         assert_eq!(found("crates/core/src/a.rs", constants), 1);
+    }
+
+    #[test]
+    fn the_dataflow_crate_is_found_in_commands_that_must_not_use_it() {
+        let found = |file: &str| {
+            let path = format!("crates/commands/src/commands/{file}").into();
+            dataflow_imports(&Source { path, ..source("use quorate_worker::guard;") }).len()
+        };
+        assert_eq!(["lock.rs", "sidecar/mod.rs", "worker/run.rs"].map(found), [1, 1, 0]);
     }
 
     #[test]

@@ -5,9 +5,10 @@
 
 use quorate::internal::LiveMirror;
 use quorate_client::{Client, OwnedPartition, internal::LogLimit};
-use quorate_core::{Filter, Kind, Name, Partition, PartitionState, RecordValue as _};
+use quorate_core::{
+    Filter, Kind, Name, Partition, PartitionState, RecordValue as _, internal::replaced_by,
+};
 use quorate_platform::log;
-use quorate_worker::internal::replaced_by;
 
 /// Follows the partitions of one network.
 pub(super) struct FormerOwners {

@@ -96,6 +96,13 @@ pub fn logical_id(process: &Name) -> &str {
     parse(process).map_or(process.as_str(), |(id, _)| id)
 }
 
+/// Returns a predicate that matches the same logical process as `process` with a different number
+/// of shards.
+pub fn replaced_by(process: &Name) -> impl Fn(&Name) -> bool {
+    let (id, count) = (logical_id(process), Shard::of(process).count);
+    move |it| it.as_str().starts_with(id) && logical_id(it) == id && Shard::of(it).count != count
+}
+
 /// [`logical_id`] as a name.
 #[must_use]
 pub fn logical_name(process: &Name) -> Name {

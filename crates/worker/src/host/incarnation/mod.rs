@@ -14,7 +14,7 @@ use std::{
 
 use futures::future::join_all;
 use quorate_client::{Client, Error, OwnedPartition, Reason, WatchEvent, internal::Holder};
-use quorate_core::{ClusterId, Epoch, Name, PartitionId, SessionId};
+use quorate_core::{ClusterId, Epoch, Name, PartitionId, SessionId, internal::replaced_by};
 use quorate_tls::Acceptor;
 use tokio::{
     net::TcpListener,
@@ -35,7 +35,7 @@ use crate::{
     components::{Component, Components},
     control_groups::ControlGroups,
     denial::{Denials, is_denial},
-    directory::{Directory, Feed, Placements, WatchedNews, follow, replaced_by},
+    directory::{Directory, Feed, Placements, WatchedNews, follow},
     flow::{PeerId, ProcessName, RunId},
     link::{Authorizer, Identity, Inbound, LinkServer},
     metrics::WorkerMetrics,
