@@ -41,11 +41,14 @@ impl LiveMirror {
         self.revision
     }
 
-    pub(crate) fn get(&self, key: &Key) -> Option<&Record> {
+    /// Returns the record with this key.
+    #[must_use]
+    pub fn get(&self, key: &Key) -> Option<&Record> {
         self.mirror.records().get(key).map(|record| &record.value)
     }
 
-    pub(crate) fn keys(&self) -> impl Iterator<Item = &Key> {
+    /// Returns the keys in order.
+    pub fn keys(&self) -> impl Iterator<Item = &Key> {
         self.mirror.records().keys()
     }
 
