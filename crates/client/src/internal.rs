@@ -48,7 +48,8 @@ pub use crate::{
             lifecycle::{Directive, Lifecycle, Notice, Step},
             outbox::Loads,
             partition::{
-                fenced_transaction, has_ended, owner_read_revision, resumed, shard_counts,
+                fenced_transaction, has_ended, is_removed, owner_read_revision, resumed,
+                shard_counts,
             },
             run_lock::RunLock,
             witness::witness,

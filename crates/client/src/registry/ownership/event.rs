@@ -20,11 +20,11 @@ pub enum OwnershipEvent {
     /// start the new ones. The others keep running, under this epoch. Also sent when a release
     /// request is withdrawn.
     Changed(OwnedPartition),
-    /// The partition is moving to another worker. Finish the work in flight, stop its processes,
+    /// The partition is moving to another worker, or was removed. Finish the work in flight, stop its processes,
     /// then call [`Ownership::release`](super::Ownership::release). The processes may act until
-    /// then.
+    /// then. Sent again if a moving partition is removed.
     ReleaseRequested(OwnedPartition),
-    /// The partition was removed from its network. Its processes may already run elsewhere: stop
+    /// The partition was deleted, and its epoch has ended. Its processes may already run elsewhere: stop
     /// them immediately, then call [`Ownership::release`](super::Ownership::release).
     Deleted(OwnedPartition),
     /// The partition was released: this epoch has ended.

@@ -21,6 +21,14 @@ pub struct OwnedPartition {
     permit: Arc<Permit>,
     /// The counts that its shard set had had at the grant. Empty unless it was resized.
     pub(super) counts: Arc<[u32]>,
+    /// Whether it was removed in this epoch. That stays true if its name returns.
+    pub(super) is_removed: bool,
+}
+
+/// Returns whether a partition was removed, so that nothing can cancel the request to release it.
+#[must_use]
+pub fn is_removed(partition: &OwnedPartition) -> bool {
+    partition.is_removed
 }
 
 /// Returns the counts that a partition's shard set had had at the grant. Empty unless it was resized.
@@ -48,17 +56,27 @@ impl OwnedPartition {
     ) -> Self {
         let permit =
             Arc::new(Permit { lease, revoked: watch::Sender::new(false), writes: Arc::default() });
-        Self { id, epoch, record, permit, counts: Arc::default() }
+        Self { id, epoch, record, permit, counts: Arc::default(), is_removed: false }
     }
 
     /// Returns a handle for the same epoch with an updated record.
     pub(super) fn with_record(&self, record: Arc<Partition>) -> Self {
+        // Within an epoch, only the conversion of a shard set removes processes, and that changes no work.
+        if record.processes.is_empty() {
+            return self.clone();
+        }
         Self { record, ..self.clone() }
     }
 
     /// Returns how often its shard set had been resized at the grant.
     pub(super) fn splits(&self) -> usize {
         self.counts.len().saturating_sub(1)
+    }
+
+    /// Returns whether it has the same keys as in an earlier epoch. Its shard set may have been converted since.
+    pub(super) fn continues(&self, earlier: &Self) -> bool {
+        (self.processes().is_empty() || self.processes() == earlier.processes())
+            && self.splits() == earlier.splits()
     }
 
     /// Revokes the permission to act for all handles of this epoch.

@@ -7,6 +7,9 @@
 //!      +---------------------+--------- ownership has ended -----+-----------------+------------+
 //! ```
 //!
+//! A partition that is deleted within its epoch was *removed*: its owner may act until it has saved and released it. A deletion with
+//! a new epoch fences the owner at once.
+//!
 //! Invariants: a partition's epoch is monotonic. Nothing restarts in a released epoch, even if the
 //! change stream lags behind the release. The end of one epoch is reported before the next begins.
 
@@ -40,6 +43,8 @@ pub(super) struct Holdings {
 struct Holding {
     partition: OwnedPartition,
     phase: Phase,
+    /// Whether its epoch is that of a deletion, in which it never acts.
+    is_fenced: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -210,31 +215,41 @@ impl Holdings {
             PartitionState::Releasing | PartitionState::Deleted => Phase::ReleaseRequested,
             _ => Phase::Running,
         };
-        let is_new = before.as_ref().is_none_or(|before| {
-            (before.partition.epoch(), before.partition.processes(), before.phase)
-                != (epoch, partition.processes(), phase)
-        });
-        if let Some(before) = before.as_ref().filter(|it| it.partition.epoch() != epoch) {
+        let is_same_epoch = before.as_ref().is_some_and(|it| it.partition.epoch() == epoch);
+        let is_deleted = record.state == PartitionState::Deleted;
+        let is_fenced =
+            before.as_ref().filter(|_| is_same_epoch).map_or(is_deleted, |it| it.is_fenced);
+        partition.is_removed |= is_deleted && !is_fenced;
+        let is_new = before.as_ref().is_none_or(
+            |Holding { partition: known, phase: known_phase, .. }| {
+                !is_same_epoch
+                    || *known_phase != phase
+                    || known.processes() != partition.processes()
+                    || known.is_removed != partition.is_removed
+            },
+        );
+
+        if let Some(before) = before.as_ref().filter(|_| !is_same_epoch) {
             before.partition.revoke();
         }
-        if record.state == PartitionState::Deleted {
+        if is_fenced {
             partition.revoke();
         }
         if is_new {
             let partition = partition.clone();
-            events.push(match record.state {
-                PartitionState::Deleted => OwnershipEvent::Deleted(partition),
-                PartitionState::Releasing => OwnershipEvent::ReleaseRequested(partition),
+            events.push(match phase {
+                _ if is_fenced => OwnershipEvent::Deleted(partition),
+                Phase::ReleaseRequested => OwnershipEvent::ReleaseRequested(partition),
                 _ if before.is_some() => OwnershipEvent::Changed(partition),
                 _ => OwnershipEvent::Assigned(partition),
             });
         }
-        self.partitions.insert(id, Holding { partition, phase });
+        self.partitions.insert(id, Holding { partition, phase, is_fenced });
     }
 
     /// Records that the worker no longer owns a partition.
     fn ended(&mut self, id: &PartitionId, events: &mut Vec<OwnershipEvent>) {
-        let Some(Holding { partition, phase }) = self.partitions.remove(id) else { return };
+        let Some(Holding { partition, phase, .. }) = self.partitions.remove(id) else { return };
         partition.revoke();
         match phase {
             Phase::Running | Phase::ReleaseRequested => {

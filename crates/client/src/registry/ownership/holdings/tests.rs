@@ -17,6 +17,8 @@ enum Step {
     KeepAfterAll,
     ChangeProcesses,
     Delete,
+    Remove,
+    AddAgain,
     TakeAway,
     TakeRelease,
     /// What the worker hears.
@@ -34,6 +36,8 @@ fn step() -> impl Strategy<Value = Step> {
         1 => Just(Step::KeepAfterAll),
         2 => Just(Step::ChangeProcesses),
         1 => Just(Step::Delete),
+        1 => Just(Step::Remove),
+        1 => Just(Step::AddAgain),
         1 => Just(Step::TakeAway),
         4 => Just(Step::TakeRelease),
         8 => Just(Step::ReceiveChange),
@@ -170,6 +174,12 @@ impl Model {
                 self.change(|record, epoch| {
                     (record.epoch, record.state) = (Some(epoch), PartitionState::Deleted);
                 });
+            }
+            Step::Remove if self.is_owned() => {
+                self.change(|record, _| record.state = PartitionState::Deleted);
+            }
+            Step::AddAgain if state == Some(PartitionState::Deleted) => {
+                self.change(|record, _| record.state = PartitionState::Releasing);
             }
             Step::TakeAway if self.is_owned() => self.relinquish(),
             Step::TakeRelease => self.take_release(),
@@ -314,4 +324,32 @@ fn what_was_released_does_not_begin_again_when_the_stream_is_behind() {
     }
     assert!(model.running.is_none());
     model.settle();
+}
+
+#[test]
+fn a_removed_partition_may_act_until_it_is_released_also_if_its_name_returns() {
+    let mut model = Model::new();
+    for step in [Step::Grant, Step::Remove, Step::AddAgain] {
+        model.step(step);
+        model.step(Step::ReceiveChange);
+    }
+    let running = model.running.clone().unwrap();
+    assert!(model.must_stop && running.may_act() && running.is_removed);
+
+    model.step(Step::Stop);
+    model.settle();
+    assert!(!running.may_act());
+}
+
+#[test]
+fn a_conversion_that_removes_the_processes_causes_no_event() {
+    let mut model = Model::new();
+    model.step(Step::Grant);
+    model.step(Step::ReceiveChange);
+
+    let converted = Partition { processes: Vec::new(), ..model.record.clone().unwrap() };
+    let revision = Revision(model.revision);
+    let records = vec![(key(), versioned(converted))];
+    model.holdings.apply(WatchEvent::Snapshot { revision, records });
+    assert!(model.holdings.apply(WatchEvent::SnapshotEnd { revision }).is_empty());
 }

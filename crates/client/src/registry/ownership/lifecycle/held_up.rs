@@ -1,7 +1,7 @@
 //! Partitions whose work in flight has outlasted a handoff.
 //!
 //! Another owner would act beside that work, so the partition stays. Its host serves it again, and declines every move without a
-//! pause until the work has ended. A stop waits for the work instead.
+//! pause until the work has ended. A stop or a removal waits for the work instead.
 
 use std::time::Duration;
 
@@ -43,7 +43,8 @@ impl Lifecycle {
     }
 
     pub(super) fn is_held_up(&self, entry: &Entry) -> bool {
-        entry.held_up_at.is_some() && self.stop.is_none() && !self.must_leave(entry)
+        let may_stay = self.stop.is_none() && !entry.partition.is_removed;
+        entry.held_up_at.is_some() && may_stay && !self.must_leave(entry)
     }
 
     /// Asks the cluster to cancel or postpone the move, if there is one.
@@ -55,6 +56,7 @@ impl Lifecycle {
         entry.is_unsaved = true;
         let report = Report::SaveFailed(entry.epoch, CAUSE.to_owned());
         self.notices.push(Notice::Report(id.clone(), report));
+        self.busy.insert(id.clone());
         self.wake(now + DECLINE_EVERY);
     }
 
@@ -64,7 +66,8 @@ impl Lifecycle {
             return;
         }
         let mut requested = Vec::new();
-        for (id, entry) in &self.entries {
+        for id in &self.busy {
+            let entry = &self.entries[id];
             if entry.is_requested && entry.phase == Phase::Serving && self.is_held_up(entry) {
                 requested.push((id.clone(), entry.held_up_at.map(|at| at + DECLINE_EVERY)));
             }

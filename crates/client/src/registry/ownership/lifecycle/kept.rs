@@ -170,7 +170,8 @@ impl Lifecycle {
         if !self.is_suspended || self.has_no_lease {
             return;
         }
-        let is_undecided = |entry: &Entry| entry.is_kept() && entry.regrant().is_none();
+        let is_undecided =
+            |entry: &Entry| entry.is_kept() && entry.regrant().is_none() && !entry.is_deleted();
         if self.entries.values().any(is_undecided) {
             // While it has nothing else to serve, the wait costs nothing.
             if self.entries.values().all(|entry| is_undecided(entry) || entry.phase == Phase::Lost)
@@ -210,11 +211,9 @@ impl Lifecycle {
     fn continue_or_discard(&mut self, id: &PartitionId, now: Instant) {
         let Some(entry) = self.entries.get_mut(id) else { return };
         // A resize or a new definition may have given the partition other keys.
-        let old = &entry.partition;
-        let is_same = |new: &&OwnedPartition| {
-            new.processes() == old.processes() && new.splits() == old.splits()
-        };
-        let Some(partition) = entry.regrant().filter(is_same).cloned() else {
+        let Some(partition) =
+            entry.regrant().filter(|new| new.continues(&entry.partition)).cloned()
+        else {
             return self.discard_kept(id, now);
         };
 
@@ -248,6 +247,12 @@ impl Entry {
 
     fn is_kept(&self) -> bool {
         self.kept.is_some() && self.phase != Phase::Lost
+    }
+
+    /// Returns whether the stream has shown a deletion under the new session. It may never show the grant then.
+    fn is_deleted(&self) -> bool {
+        let mut events = self.kept.iter().flat_map(|kept| &kept.events);
+        events.any(|event| matches!(event, OwnershipEvent::Deleted(_)))
     }
 
     /// Returns whether the host has loaded the partition, and wants it or can save it.

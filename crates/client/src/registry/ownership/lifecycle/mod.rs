@@ -14,6 +14,7 @@
 //!   after [`HolderOptions::force_stop_after`], or if a save can never succeed.
 //! - A partition returns from `Saving` only after the host's answer, so that cannot cross a directive of the same epoch.
 //!   A save that succeeds therefore completes its handoff even if the move was cancelled.
+//! - A partition that was removed is handed off as in a stop: it is never served again, and its save is awaited and retried.
 //! - A suspended host is told to start nothing, and its failures do not count.
 
 mod answers;
@@ -126,7 +127,7 @@ struct Entry {
     departure: Option<Departure>,
     /// Whether a handoff has failed to save it.
     is_unsaved: bool,
-    /// Whether the save of a stop can never succeed.
+    /// Whether the save of a stop or a removal can never succeed.
     is_refused: bool,
     /// Set while work that a handoff could not wait for is still in flight: when the cluster was last told.
     held_up_at: Option<Instant>,
@@ -168,6 +169,8 @@ pub struct Lifecycle {
     load_timeout: Option<Duration>,
     handoff_timeout: Duration,
     entries: BTreeMap<PartitionId, Entry>,
+    /// Includes every entry that has a timer, so that a tick costs nothing for those that are just served.
+    busy: BTreeSet<PartitionId>,
     incoming: BTreeMap<PartitionId, IncomingPartition>,
     stop: Option<Stop>,
     /// Whether the cluster knows of the stop. Otherwise it might grant a released partition to this host again.
@@ -207,6 +210,7 @@ impl Lifecycle {
             load_timeout: options.load_timeout.map(|it| it.min(TIMEOUT_MAX)),
             handoff_timeout: options.handoff_timeout.min(TIMEOUT_MAX),
             entries: BTreeMap::new(),
+            busy: BTreeSet::new(),
             incoming: BTreeMap::new(),
             stop: None,
             is_drained: false,
@@ -550,6 +554,9 @@ impl Lifecycle {
         entry.loading = None;
         entry.is_given_up = step == Step::GiveUp;
         entry.deferred = None;
+        if phase != Phase::Serving {
+            self.busy.insert(id.clone());
+        }
 
         // A discard cannot wait for the end of a suspension: another host may own the partition.
         if self.is_suspended && phase != Phase::Lost {
@@ -567,6 +574,7 @@ impl Lifecycle {
     /// Lets go of a partition that the host has stopped.
     fn end(&mut self, id: &PartitionId, now: Instant) {
         let Some(entry) = self.entries.remove(id) else { return };
+        self.busy.remove(id);
         self.readiness.released(id);
         if let Some(kept) = entry.kept {
             for event in kept.events {
@@ -576,7 +584,8 @@ impl Lifecycle {
         }
 
         match entry.departure {
-            Some(Departure::GiveBack(error)) => {
+            // A removed partition has no status that could show the error.
+            Some(Departure::GiveBack(error)) if !entry.partition.is_removed => {
                 self.notices.push(Notice::GiveBack(entry.partition, error))
             }
             _ if entry.is_requested || self.stop.is_none() || self.is_drained => {

@@ -251,3 +251,33 @@ fn a_host_that_awaits_its_saves_is_never_stopped_by_force_during_one() {
         assert!(matches!(lifecycle.notices.last(), Some(Notice::Release(_))));
     }
 }
+
+#[test]
+fn a_removed_partition_is_released_after_failed_and_slow_saves_without_a_loss() {
+    let mut lifecycle =
+        Lifecycle::new(&HolderOptions { keeps_state: true, ..HolderOptions::default() });
+    let mut held = partition(1);
+    let mut now = Instant::now();
+    lifecycle.apply(OwnershipEvent::Assigned(held.clone()), now);
+    held.is_removed = true;
+    lifecycle.apply(OwnershipEvent::ReleaseRequested(held.clone()), now);
+    lifecycle.quiesced(held.id(), held.epoch(), now);
+    lifecycle.directives.clear();
+
+    for _ in 0..10 {
+        lifecycle.failed(held.id(), held.epoch(), "planted", now);
+        for _ in 0..60 {
+            now += Duration::from_secs(1);
+            lifecycle.tick(now);
+        }
+        let directives: Vec<_> = lifecycle.directives.drain(..).collect();
+        assert!(
+            matches!(directives[..], [Directive::Own(_, _, Step::Save { is_forced: false })]),
+            "{directives:?}"
+        );
+    }
+    assert!(lifecycle.stopped(held.id(), held.epoch(), now));
+    assert!(matches!(lifecycle.notices.last(), Some(Notice::Release(_))));
+    let is_loss = |notice: &Notice| matches!(notice, Notice::Report(_, Report::StateLost(_)));
+    assert!(!lifecycle.notices.iter().any(is_loss));
+}

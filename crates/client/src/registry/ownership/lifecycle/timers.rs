@@ -1,6 +1,6 @@
 //! The lifecycle's retries and timeouts.
 //!
-//! | what is late | the host may stay | the host stops | the host insists on leaving |
+//! | what is late | the host may stay | the host stops, or the partition was removed | the host insists on leaving |
 //! | --- | --- | --- | --- |
 //! | a load | given back, if there is a load timeout | interrupted | interrupted |
 //! | the work in flight | the save fails | the save fails, and is retried | saved anyway |
@@ -72,8 +72,9 @@ impl Lifecycle {
         self.try_resume(now);
         self.decline_moves_again(now);
 
-        let busy = self.entries.iter().filter(|(_, it)| it.phase != Phase::Serving);
-        let busy: Vec<_> = busy.map(|(id, _)| id.clone()).collect();
+        let is_served = |id: &PartitionId| self.entries[id].phase == Phase::Serving;
+        self.busy.retain(|id| !is_served(id) || self.entries[id].is_requested);
+        let busy: Vec<_> = self.busy.iter().filter(|id| !is_served(id)).cloned().collect();
         let timeout_max = self.handoff_timeout.max(self.load_timeout.unwrap_or_default());
         self.progress.prune(if busy.is_empty() { Duration::ZERO } else { timeout_max }, now);
 
@@ -146,6 +147,7 @@ impl Lifecycle {
     fn time_out(&mut self, id: &PartitionId, now: Instant) {
         let may_give_up = self.keeps_state && !self.must_leave(&self.entries[id]);
         let Some(entry) = self.entries.get_mut(id) else { return };
+        let is_final = self.stop.is_some() || entry.partition.is_removed;
         let cause = entry.error.clone().unwrap_or_else(|| "save did not finish in time".to_owned());
         match entry.phase {
             Phase::Lost => self.direct(id, Phase::Lost, Step::Overdue(cause), None),
@@ -158,8 +160,8 @@ impl Lifecycle {
             }
             Phase::Quiescing => self.save(id, now),
             // The host will not serve it again, and a second save would take as long.
-            Phase::Saving if may_give_up && !entry.is_given_up && self.stop.is_some() => {
-                log::warn!(partition = %id, "the stop is waiting for a slow save");
+            Phase::Saving if may_give_up && !entry.is_given_up && is_final => {
+                log::warn!(partition = %id, "the stop or removal is waiting for a slow save");
                 entry.since = Some(now);
                 let error = "save has not returned within the handoff timeout".to_owned();
                 self.notices
