@@ -40,6 +40,11 @@ fn partitions_are_owned_as_typed() -> Result<()> {
 }
 
 #[test]
+fn named_shards_are_added_and_removed_as_typed() -> Result<()> {
+    story::follow("docs/guides/named-shards.md", "Add and remove shards")
+}
+
+#[test]
 fn a_network_is_placed_as_typed() -> Result<()> {
     story::follow("docs/dataflow/networks.md", "Place a network")
 }
