@@ -99,16 +99,19 @@ def generate(seed: int) -> Scenario:
     scenario = Scenario(
         source, topology, nodes, tuple(messages), tuple(events), window, workers, retries_failed, has_tls, first_detour
     )
-    # It costs ten times the messages, so most seeds go without.
-    return _with_long_outage(rng, scenario) if source.is_live and seed % 3 == 0 else scenario
+    # It costs ten times the messages, so most seeds go without. A source without keys can have it in fewer networks.
+    is_chosen = seed % 3 == 0 or (seed % 3 == 1 and not source.has_keys)
+    return _with_long_outage(rng, scenario) if source.is_live and is_chosen else scenario
 
 
 def _with_long_outage(rng: Random, scenario: Scenario) -> Scenario:
     sinks = [it.name for it in scenario.nodes if it.component == "http-sink"]
-    if not sinks:
+    keys = KEYS if scenario.messages[0].key else ("",)
+    # Each message sets a timer, and one key can have at most 1,000. The others would fail before they reach the sink.
+    has_too_many_timers = len(keys) == 1 and any(it.has_timers for it in scenario.nodes)
+    if not sinks or has_too_many_timers:
         return scenario
     first, wave = len(scenario.messages), len(scenario.events) + 1
-    keys = KEYS if scenario.messages[0].key else ("",)
     more = [_message(rng, first + it, rng.choice(keys), "plain", wave) for it in range(LONG_OUTAGE_MESSAGES)]
     return replace(scenario, messages=(*scenario.messages, *more), failing_sink=rng.choice(sinks))
 
