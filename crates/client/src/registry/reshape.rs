@@ -13,7 +13,7 @@ use crate::{
 
 impl Client {
     /// Splits a partition into `into` parts (at least 2) with the network's strategy. One part
-    /// keeps the partition's number and the others get the next free ones. Other partitions are
+    /// keeps the partition's number and the others get unused ones. Other partitions are
     /// unchanged.
     pub fn split_partition(&self, partition: &PartitionId, into: u32) -> Call<Split> {
         Call::new(self, Split { partition: partition.clone(), into })
@@ -24,8 +24,8 @@ impl Client {
         Call::new(self, PlanSplit { partition: partition.clone(), into })
     }
 
-    /// Merges partitions of one network into the one with the lowest number. The highest-numbered
-    /// partitions are renumbered to fill the gaps.
+    /// Merges partitions of one network into the one with the lowest number. Other partitions keep
+    /// their numbers.
     pub fn merge_partitions(&self, partitions: Vec<PartitionId>) -> Call<Merge> {
         Call::new(self, Merge { partitions: partitions.into() })
     }

@@ -379,8 +379,7 @@ Examples:
   quorate partition split pipeline/0 --into 3 --reason 'grew too large'";
 
 const MERGE_EXAMPLES: &str = "\
-The partition with the lowest number gets all processes. Partition numbers have no gaps, so the
-network's last partitions take over the numbers that become free; --dry-run shows which.
+The partition with the lowest number gets all processes. Other partitions keep their numbers.
 Rejected if the network's constraints keep some of the processes apart.
 
 Examples:

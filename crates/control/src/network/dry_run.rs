@@ -2,7 +2,7 @@
 
 use std::{
     cmp::{Reverse, max, min},
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
 };
 
 use quorate_core::{
@@ -138,7 +138,7 @@ fn process_moves(then: &State, name: &Name, before: &Layout, after: &Layout) -> 
     };
     let (was, is) = (places(before), places(after));
     let gains = gains(&network.spec.connections, &was, &is);
-    let partitions = u32::try_from(after.partitions.len()).unwrap_or(u32::MAX);
+    let remaining: BTreeSet<u32> = is.values().copied().collect();
     let total = demand(&after.partitions);
     let moved = network.spec.processes.iter().filter_map(|process| {
         let (from, to) = (was.get(&process.id).copied(), *is.get(&process.id)?);
@@ -146,7 +146,7 @@ fn process_moves(then: &State, name: &Name, before: &Layout, after: &Layout) -> 
         let reason = match from {
             Some(from) if from == to => return None,
             None => ProcessReason::New,
-            Some(from) if from >= partitions => ProcessReason::PartitionGone,
+            Some(from) if !remaining.contains(&from) => ProcessReason::PartitionGone,
             Some(_) if gain > 0 => ProcessReason::Traffic,
             Some(_) => ProcessReason::Balance,
         };

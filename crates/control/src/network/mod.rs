@@ -17,6 +17,7 @@
 mod apply;
 mod definition;
 pub mod deployment;
+mod division;
 mod dry_run;
 mod planned;
 mod reshape;

@@ -18,6 +18,7 @@ use quorate_proto::convert::NetworkNumbers;
 
 use super::{
     definition::stored_options,
+    division::{Division, Remainder},
     shards::{Counts, Logical, added, check_size},
     summary::summary,
 };
@@ -73,18 +74,21 @@ pub(super) fn plan_with_options(
         Some(options) => now.counts_for(&spec, options)?,
         None => now.counts_for(&spec, &stored_options(state, name).unwrap_or_default())?,
     };
+    let remainder = now.remainder(&spec);
+    let current = now.spec.as_ref().map(|it| &it.policy);
     let asked = logically_asked_for(state, name, &now);
-    let is_claimed = asked.as_ref().is_some_and(|asked| !asked.is_meant_by(&spec.policy));
-    // Keep the leader's automatic splits unless the policy asks for a different count.
-    let kept = asked.filter(|_| !is_claimed);
-    if let Some(existing) = now.spec.as_ref().filter(|_| kept.is_some()) {
-        let PartitionPolicy { partitions, shares, .. } = &existing.policy;
-        if spec.partitions_possible().contains(partitions) {
-            (spec.policy.partitions, spec.policy.shares) = (*partitions, shares.clone());
-        }
-    }
-    spec.policy = choose_policy(&spec, now.spec.as_ref().map(|it| &it.policy));
-    let is_same = !is_claimed && now.spec.as_ref() == Some(&spec);
+    let kept = match (&asked, current) {
+        (Some(asked), Some(current)) => keep_splits(&mut spec, asked, current, &remainder),
+        _ => None,
+    };
+    // Without a count, a partition whose processes are removed is not filled from the others.
+    let undisturbed = current.map(|current| PartitionPolicy {
+        partitions: current.partitions.min(*remainder.counts().end()),
+        ..current.clone()
+    });
+    spec.policy = choose_policy(&spec, undisturbed.as_ref());
+
+    let is_same = kept == asked && now.spec.as_ref() == Some(&spec);
     if is_same
         && counts == now.counts
         && let Some(numbers) = summary(state, name)
@@ -92,16 +96,41 @@ pub(super) fn plan_with_options(
         return Ok(Planned::Unchanged(numbers));
     }
     check_size(state, &spec, &counts)?;
-    // A change of strategy repartitions the network from scratch.
-    let same = now.spec.as_ref().filter(|it| it.policy.strategy == spec.policy.strategy);
-    let places = match same.map(|_| now.places(&spec)) {
-        Some(current) if is_same => current.into_iter().flatten().collect(),
-        current => {
-            let plan = plan(strategies, &spec, current.as_deref()).map_err(rejection)?;
-            plan.assignment.into_of_process()
+    let division = remainder.divide(strategies, now.spec.as_ref(), &spec).map_err(rejection)?;
+    change(state, name, &now, (&spec, &division), &counts, kept)
+}
+
+/// Changes the policy of `spec` so that it keeps the leader's automatic splits, and returns the partitioning that its author
+/// asks for. Returns `None` if the author's count replaces the leader's. `asked` is what the author asked for before.
+fn keep_splits(
+    spec: &mut NetworkSpec,
+    asked: &DescribedPartitions,
+    current: &PartitionPolicy,
+    remainder: &Remainder,
+) -> Option<DescribedPartitions> {
+    let possible = spec.partitions_possible();
+    let wanted = DescribedPartitions::from_policy(&spec.policy);
+    let has_shares = !current.shares.is_empty() || !wanted.shares.is_empty();
+
+    if asked.is_meant_by(&spec.policy) {
+        let mut count = current.partitions;
+        if !has_shares {
+            count = count.min(wanted.count.max(*remainder.counts().end()));
         }
-    };
-    change(state, name, &now, (&spec, &places), &counts, kept)
+        if possible.contains(&count) {
+            spec.policy.partitions = count;
+            spec.policy.shares.clone_from(&current.shares);
+        }
+        return Some(asked.clone());
+    }
+
+    // The count may have changed only by the partitions that come and go with their processes.
+    let count = wanted.count.saturating_add(current.partitions).saturating_sub(asked.count);
+    if has_shares || !remainder.counts().contains(&count) || !possible.contains(&count) {
+        return None;
+    }
+    spec.policy.partitions = count;
+    Some(wanted)
 }
 
 /// Plans a command that changes only the shard counts. Returns `None` if the network does not
@@ -119,9 +148,9 @@ pub(crate) fn plan_reshard(
     }
     let counts = now.counts_for(spec, &options)?;
     check_size(state, spec, &counts)?;
-    let places: Vec<u32> = now.places(spec).into_iter().flatten().collect();
+    let division = now.remainder(spec).unchanged();
     let asked = logically_asked_for(state, name, &now);
-    Ok(match change(state, name, &now, (spec, &places), &counts, asked)? {
+    Ok(match change(state, name, &now, (spec, &division), &counts, asked)? {
         Planned::Change(command, _) => Some(command),
         Planned::Unchanged(_) => None,
     })
@@ -133,12 +162,12 @@ fn change(
     state: &State,
     name: &Name,
     now: &Logical,
-    logical: (&NetworkSpec, &[u32]),
+    logical: (&NetworkSpec, &Division),
     counts: &Counts,
     asked: Option<DescribedPartitions>,
 ) -> Result<Planned, Rejection> {
     let spec = sharded_spec(logical.0, counts);
-    let assignment = now.assignment(logical, &spec);
+    let assignment = now.assignment(state, name, logical, &spec);
     let existing = stored(state, name);
     let generation = existing.map_or(Generation(1), |(_, network)| network.generation.next());
     let numbers = numbers(name, generation, &spec, &assignment);

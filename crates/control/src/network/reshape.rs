@@ -2,13 +2,11 @@
 //!
 //! ```text
 //! split: processes of one partition -> the network's strategy, on them alone -> the heaviest part stays
-//! merge: processes of some -> the lowest number; the last partitions take the numbers that are free
+//! merge: processes of some -> the one with the lowest number
 //! ```
 //!
 //! Invariants: the processes of all other partitions stay in place. The basis is the network's
-//! record, so the command is rejected as a whole if the network has changed since. Partitions stay
-//! numbered from 0 without gaps, which shares, strategies and clients rely on. A merge therefore
-//! gives each freed number to one of the last unmerged partitions, and renumbers no other.
+//! record, so the command is rejected as a whole if the network has changed since.
 
 #[cfg(test)]
 mod tests;
@@ -18,11 +16,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_core::{
     ApplyNetwork, Command, DescribedPartitions, Event, Name, NetworkSpec, Parallelism, Partition,
     PartitionId, PartitionPolicy, Rejection, ReshapeNetwork, Revision, Stamp, State, apply,
-    dataflow::network::constraint, registry::plan::Reshaping, store::rejection::Reason,
+    dataflow::network::{constraint, numbers},
+    registry::plan::Reshaping,
+    store::rejection::Reason,
 };
 use quorate_plan::{PartitionPlan, PlanError, Strategies};
 
 use super::{
+    division::{Division, Remainder, subnetwork},
     planned::{asked_for, places, plan, rejection, stored},
     summary::summary,
 };
@@ -129,8 +130,7 @@ fn absent(what: &str, id: &impl std::fmt::Display) -> Rejection {
 struct Now<'a> {
     basis: Revision,
     spec: &'a NetworkSpec,
-    /// Partition index of each process, in spec order.
-    places: Vec<u32>,
+    division: Division,
     /// Instance count of each process, in spec order.
     instances: Vec<u32>,
 }
@@ -139,26 +139,43 @@ impl<'a> Now<'a> {
     fn of(state: &'a State, name: &Name) -> Result<Self, Rejection> {
         let (basis, network) = stored(state, name).ok_or_else(|| absent("network", name))?;
         let spec = &network.spec;
-        let places: Option<Vec<u32>> = places(state, name, spec).into_iter().collect();
-        let places = places.ok_or_else(|| absent("whole network", name))?;
+        let places = places(state, name, spec);
+        if places.contains(&None) {
+            return Err(absent("whole network", name));
+        }
+        let division = Remainder::of(spec, &places).unchanged();
         let placed = state.all_in::<Partition>(name).flat_map(|(_, it)| &it.processes);
         let runs: BTreeMap<&Name, u32> = placed.map(|it| (&it.id, it.parallelism)).collect();
         let instances = spec.processes.iter().map(|it| runs.get(&it.id).copied().unwrap_or(1));
         let instances = instances.collect();
-        Ok(Self { basis, spec, places, instances })
+        Ok(Self { basis, spec, division, instances })
     }
 
-    fn has(&self, id: &PartitionId) -> Result<(), Rejection> {
-        let there = id.index() < self.spec.policy.partitions;
-        if there { Ok(()) } else { Err(absent("partition", id)) }
+    /// Returns a partition's position in the division, and among the shares.
+    fn position(&self, id: &PartitionId) -> Result<u32, Rejection> {
+        let mut all = (0..).zip(&self.division.former);
+        let found = all.find(|(_, number)| **number == Some(id.index()));
+        found.map(|(position, _)| position).ok_or_else(|| absent("partition", id))
     }
 
-    /// Builds the command that stores the network with a new assignment, shares and partition
-    /// count.
-    fn becomes(&self, name: &Name, places: Vec<u32>, shares: Vec<u32>, count: u32) -> ApplyNetwork {
-        let policy = PartitionPolicy { partitions: count, shares, ..self.spec.policy.clone() };
+    /// Builds the command that stores the network with a new division, and these shares of its positions.
+    fn becomes(
+        &self,
+        state: &State,
+        name: &Name,
+        division: &Division,
+        shares: Vec<u32>,
+    ) -> ApplyNetwork {
+        let numbers = numbers::assign(state, name, &division.former);
+        let assignment = division.places.iter().map(|place| numbers[*place as usize]).collect();
+        let shares: BTreeMap<&u32, u32> = numbers.iter().zip(shares).collect();
+        let policy = PartitionPolicy {
+            partitions: u32::try_from(numbers.len()).unwrap_or(u32::MAX),
+            shares: shares.into_values().collect(),
+            ..self.spec.policy.clone()
+        };
         let spec = NetworkSpec { policy, ..self.spec.clone() };
-        ApplyNetwork { name: name.clone(), spec, assignment: places, basis: Some(self.basis) }
+        ApplyNetwork { name: name.clone(), spec, assignment, basis: Some(self.basis) }
     }
 }
 
@@ -169,9 +186,9 @@ fn split(
     into: u32,
 ) -> Result<ApplyNetwork, Rejection> {
     let now = Now::of(state, &id.network)?;
-    now.has(id)?;
-    let members: Vec<usize> =
-        (0..now.places.len()).filter(|at| now.places[*at] == id.index()).collect();
+    let position = now.position(id)?;
+    let mut places = now.division.places.clone();
+    let members: Vec<usize> = (0..places.len()).filter(|at| places[*at] == position).collect();
     if members.len() == 1 {
         let rule = format!("more than one process; {id} has one, which is never split");
         return Err(Rejection::invalid("partition", rule));
@@ -181,14 +198,13 @@ fn split(
     }
     let part = part(&now, &members, into);
     let plan = plan(strategies, &part, None).map_err(|error| refused(id, error))?;
-    let numbers = numbers(&plan, id.index(), now.spec.policy.partitions);
-    let mut places = now.places.clone();
+    let positions = positions(&plan, position, now.spec.policy.partitions);
     for (at, part) in members.into_iter().zip(plan.assignment.of_process()) {
-        places[at] = numbers[*part as usize];
+        places[at] = positions[*part as usize];
     }
-    let shares = split_shares(&now.spec.policy.shares, id.index(), into)?;
-    let count = now.spec.policy.partitions.saturating_add(into - 1);
-    Ok(now.becomes(&id.network, places, shares, count))
+    let former = now.division.former.iter().copied().chain((1..into).map(|_| None)).collect();
+    let shares = split_shares(&now.spec.policy.shares, position, into)?;
+    Ok(now.becomes(state, &id.network, &Division { places, former }, shares))
 }
 
 /// Placeholder resource, one unit per instance, for processes that declare no needs.
@@ -209,13 +225,9 @@ fn part(now: &Now<'_>, members: &[usize], partitions: u32) -> NetworkSpec {
         }
         process
     };
-    let processes: Vec<_> = members.iter().map(process).collect();
-    let has = |id: &Name| processes.binary_search_by(|process| process.id.cmp(id)).is_ok();
-    let within = spec.connections.iter().filter(|edge| has(&edge.from) && has(&edge.to));
-    let connections = within.cloned().collect();
     let strategy = spec.policy.strategy.clone();
     let policy = PartitionPolicy { partitions, strategy, ..PartitionPolicy::default() };
-    NetworkSpec { processes, connections, policy, connection: spec.connection }
+    subnetwork(spec, members.iter().map(process).collect(), policy)
 }
 
 fn refused(id: &PartitionId, error: PlanError) -> Rejection {
@@ -238,15 +250,15 @@ fn refused(id: &PartitionId, error: PlanError) -> Rejection {
     }
 }
 
-/// Assigns partition numbers to the parts. The heaviest keeps the original number, so that the
-/// least load moves.
-fn numbers(plan: &PartitionPlan, kept: u32, count: u32) -> Vec<u32> {
+/// Gives the parts their positions. The heaviest continues the partition, so that the least load
+/// moves.
+fn positions(plan: &PartitionPlan, kept: u32, count: u32) -> Vec<u32> {
     let parts = &plan.facts.partitions;
     // Ties go to the first.
     let heaviest = (0..parts.len()).rev().max_by_key(|at| parts[*at].load_ppm).unwrap_or(0);
     let mut free = count..;
-    let number = |at| if at == heaviest { Some(kept) } else { free.next() };
-    (0..parts.len()).filter_map(number).collect()
+    let position = |at| if at == heaviest { Some(kept) } else { free.next() };
+    (0..parts.len()).filter_map(position).collect()
 }
 
 /// Divides the partition's share equally among its parts.
@@ -291,40 +303,37 @@ fn merge(state: &State, ids: &[PartitionId]) -> Result<ApplyNetwork, Rejection> 
                 format!("must be in network {name}, like the first"),
             ));
         }
-        now.has(id).map_err(|rejection| Rejection { field: field(), ..rejection })?;
+        let position =
+            now.position(id).map_err(|rejection| Rejection { field: field(), ..rejection })?;
         let mut placed = state.partition(id).into_iter().flat_map(|it| &it.processes);
         if let Some(shard) = placed.find(|it| super::has_own_partition(&it.id)) {
             let rule = format!("not {id}, which is the shard {}: reduce shards instead", shard.id);
             return Err(Rejection::invalid(field(), rule));
         }
-        if !merged.insert(id.index()) {
+        if !merged.insert(position) {
             return Err(Rejection::invalid(field(), format!("not {id} twice")));
         }
     }
-    let numbers = merged_numbers(&merged, now.spec.policy.partitions);
-    let places: Vec<u32> = now.places.iter().map(|place| numbers[*place as usize]).collect();
+
+    let mut former = Vec::new();
+    let mut positions: Vec<u32> = Vec::new();
+    for (position, number) in (0..).zip(&now.division.former) {
+        match merged.first().filter(|home| **home != position && merged.contains(&position)) {
+            Some(home) => positions.push(*home),
+            None => {
+                positions.push(u32::try_from(former.len()).unwrap_or(u32::MAX));
+                former.push(*number);
+            }
+        }
+    }
+    let places: Vec<u32> = now.division.places.iter().map(|at| positions[*at as usize]).collect();
     constraint::check(&now.spec.processes, &places)
         .map_err(|conflict| Rejection::invalid("partitions", conflict.to_string()))?;
-    let count = numbers.iter().max().map_or(0, |last| last + 1);
-    let shares = now.spec.policy.shares.iter().zip(&numbers);
-    let mut sums = vec![0_u64; if now.spec.policy.shares.is_empty() { 0 } else { count as usize }];
-    for (share, number) in shares {
-        sums[*number as usize] += u64::from(*share);
-    }
-    let shares = if sums.is_empty() { Vec::new() } else { reduced(sums)? };
-    Ok(now.becomes(name, places, shares, count))
-}
 
-/// Returns each partition's number after the merge.
-fn merged_numbers(merged: &BTreeSet<u32>, count: u32) -> Vec<u32> {
-    let home = merged.first().copied().unwrap_or(0);
-    let gone = u32::try_from(merged.len()).unwrap_or(u32::MAX).saturating_sub(1);
-    let left = count.saturating_sub(gone);
-    let mut free = merged.iter().copied().filter(|it| *it != home && *it < left);
-    let number = |index: u32| match merged.contains(&index) {
-        true => home,
-        false if index >= left => free.next().unwrap_or(index),
-        false => index,
-    };
-    (0..count).map(number).collect()
+    let mut sums: BTreeMap<u32, u64> = BTreeMap::new();
+    for (share, position) in now.spec.policy.shares.iter().zip(positions) {
+        *sums.entry(position).or_default() += u64::from(*share);
+    }
+    let shares = reduced(sums.into_values().collect())?;
+    Ok(now.becomes(state, name, &Division { places, former }, shares))
 }

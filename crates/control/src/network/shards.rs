@@ -1,20 +1,26 @@
 //! Computes the shard counts of a network's processes and the partitions of the shards. Pure.
 //!
 //! Strategies partition the logical network. Each shard except the first then gets its own
-//! partition. Partitions keep their numbers where possible, since workers own partitions by number.
+//! partition, which it keeps when the number of shards changes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use quorate_core::{
     Name, NetworkSpec, Rejection, State,
-    dataflow::definition::{NetworkOptions, ProcessOptions, ShardCount},
+    dataflow::{
+        definition::{NetworkOptions, ProcessOptions, ShardCount},
+        network::numbers,
+    },
     internal::{
         Shard, check_process_bytes, logical_name, logical_spec, process_bytes, shard_counts,
         validate_options,
     },
 };
 
-use super::planned::{places, stored};
+use super::{
+    division::{Division, Remainder},
+    planned::{places, stored},
+};
 
 /// The number of shards of each logical process that has several.
 pub(crate) type Counts = BTreeMap<Name, u32>;
@@ -25,12 +31,8 @@ pub(crate) type Counts = BTreeMap<Name, u32>;
 pub(super) struct Logical {
     pub(super) spec: Option<NetworkSpec>,
     pub(super) counts: Counts,
-    /// The logical partition of each logical process.
-    places: BTreeMap<Name, u32>,
-    /// The stored number of each logical partition.
-    numbers: Vec<u32>,
-    /// The partitions that shards have added, by logical process and shard.
-    added: BTreeMap<(Name, u32), u32>,
+    /// The number of each shard's partition, by logical process and shard.
+    places: BTreeMap<(Name, u32), u32>,
 }
 
 impl Logical {
@@ -39,12 +41,8 @@ impl Logical {
         let spec = &network.spec;
         let placed = spec.processes.iter().zip(places(state, name, spec));
         let placed = placed.filter_map(|(it, place)| Some((shard_key(&it.id), place?)));
-        let (first, added): (BTreeMap<_, _>, BTreeMap<_, _>) =
-            placed.partition(|((_, index), _)| *index == 0);
-        let numbers = Vec::from_iter(first.values().copied().collect::<BTreeSet<_>>());
-        let logical: BTreeMap<u32, u32> = numbers.iter().copied().zip(0..).collect();
-        let places = first.into_iter().map(|((id, _), place)| (id, logical[&place])).collect();
-        Self { spec: Some(logical_spec(spec)), counts: shard_counts(spec), places, numbers, added }
+        let places = placed.collect();
+        Self { spec: Some(logical_spec(spec)), counts: shard_counts(spec), places }
     }
 
     /// Returns the logical form of a client's spec, which may be a stored spec that the client read
@@ -86,37 +84,36 @@ impl Logical {
         Ok(counts)
     }
 
-    /// Returns the current logical partition of each process of a logical spec.
-    pub(super) fn places(&self, spec: &NetworkSpec) -> Vec<Option<u32>> {
-        spec.processes.iter().map(|it| self.places.get(&it.id).copied()).collect()
+    /// Returns what remains of the logical partitions under a logical spec.
+    pub(super) fn remainder(&self, spec: &NetworkSpec) -> Remainder {
+        let current = spec.processes.iter().map(|it| self.places.get(&(it.id.clone(), 0)).copied());
+        Remainder::of(spec, &current.collect::<Vec<_>>())
     }
 
-    /// Returns the partition of each process of `sharded`, given that of each process of `logical`.
+    /// Returns the number of the partition of each process of `sharded`, given the division of `logical`.
     pub(super) fn assignment(
         &self,
-        (logical, places): (&NetworkSpec, &[u32]),
+        state: &State,
+        name: &Name,
+        (logical, division): (&NetworkSpec, &Division),
         sharded: &NetworkSpec,
     ) -> Vec<u32> {
-        let total = sharded.policy.partitions;
-        let current = self.numbers.iter().take(logical.policy.partitions as usize).copied();
-        let keys: Vec<_> = sharded.processes.iter().map(|it| shard_key(&it.id)).collect();
-        let added = keys.iter().filter_map(|key| self.added.get(key).copied());
-        let kept: BTreeSet<u32> = current.chain(added).collect();
-        let mut free = (0..total).filter(|number| !kept.contains(number));
-        let mut number = |current: Option<&u32>| {
-            let current = current.copied().filter(|number| *number < total);
-            current.or_else(|| free.next()).expect("there is a number for each partition")
-        };
-        let numbers: Vec<u32> = (0..logical.policy.partitions)
-            .map(|at| number(self.numbers.get(at as usize)))
-            .collect();
-        let places: BTreeMap<_, _> =
-            logical.processes.iter().map(|it| &it.id).zip(places).collect();
-        let place = |key: &(Name, u32)| match key {
-            (id, 0) => numbers[*places[id] as usize],
-            _ => number(self.added.get(key)),
-        };
-        keys.iter().map(place).collect()
+        let of_first: BTreeMap<&Name, &u32> =
+            logical.processes.iter().map(|it| &it.id).zip(&division.places).collect();
+        let mut former = division.former.clone();
+        let mut positions = Vec::new();
+        for process in &sharded.processes {
+            let key = shard_key(&process.id);
+            if has_own_partition(&process.id) {
+                positions.push(former.len());
+                former.push(self.places.get(&key).copied());
+            } else {
+                positions.push(*of_first[&key.0] as usize);
+            }
+        }
+
+        let numbers = numbers::assign(state, name, &former);
+        positions.into_iter().map(|position| numbers[position]).collect()
     }
 }
 

@@ -177,7 +177,9 @@ async fn a_policy_that_is_not_given_is_what_it_is_now() {
     assert_eq!(partitions(chain(10, policy(0))).await, 3, "as it is");
     assert_eq!(partitions(chain(10, policy(7))).await, 7, "as asked");
     assert_eq!(partitions(chain(10, policy(0))).await, 7, "as it is");
-    assert_eq!(partitions(chain(5, policy(0))).await, 5, "not more than processes");
+    let is_remaining = |processes: &&Vec<String>| processes[0].as_str() < "p005";
+    let remaining = store.partitions("net").iter().filter(is_remaining).count();
+    assert_eq!(partitions(chain(5, policy(0))).await, remaining, "without those that are emptied");
     let other = store.apply("other", chain(10, policy(0))).await.unwrap();
     assert_eq!(outcome(&other), (ApplyOutcome::Created, 1));
     let numbers = summary(&store.state(), &name("other")).unwrap();

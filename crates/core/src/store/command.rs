@@ -510,7 +510,7 @@ pub struct ApplyNetwork {
     /// The new spec. Apply sorts it into canonical order.
     pub spec: NetworkSpec,
     /// The plan: for each process of the canonical (sorted by id) spec, its partition's number.
-    /// Every number below `spec.policy.partitions` occurs.
+    /// As many numbers occur as `spec.policy.partitions` says. `dataflow::network::numbers` has their rules.
     pub assignment: Vec<u32>,
     /// The `modified` revision of the network's record that the plan was based on, or `None` if the
     /// network must not exist. On a mismatch the command is rejected as a stale plan.

@@ -91,6 +91,15 @@ fn plan(state: &State, name: &Name, spec: &NetworkSpec, seeds: &[u32], stale: bo
         spec.canonicalize();
         settle(&spec, &mut assignment);
     }
+
+    // The first partitions continue those that the network has.
+    let live = state.all_in::<quorate_core::Partition>(&name);
+    let live = live.filter(|(_, it)| it.state != quorate_core::PartitionState::Deleted);
+    let mut former: Vec<_> = live.map(|(id, _)| Some(id.index())).collect();
+    former.sort_unstable();
+    former.resize(partitions as usize, None);
+    let numbers = quorate_core::dataflow::network::numbers::assign(state, &name, &former);
+    let assignment = assignment.iter().map(|position| numbers[*position as usize]).collect();
     Command::ApplyNetwork(ApplyNetwork { name, spec, assignment, basis })
 }
 

@@ -68,8 +68,8 @@ pub struct NoPlace {
 }
 
 impl<'a> ConstrainedAssigner<'a> {
-    /// Creates the problem of assigning all processes from scratch, in the order `first_order`, to
-    /// partitions with the sizes `targets`.
+    /// Creates the problem of assigning processes, in the order `first_order`, to partitions with
+    /// the sizes `targets`. All are assigned from scratch, unless new ones join the current partitions.
     pub(crate) fn of(
         request: &PartitionRequest<'a>,
         first_order: Vec<u32>,
@@ -79,8 +79,11 @@ impl<'a> ConstrainedAssigner<'a> {
         let PartitionRequest { view, partitions, .. } = *request;
         let mut order = view.tagged();
         order.extend(first_order.iter().filter(|process| view.tags(**process).is_empty()));
-        let claims = claims(view, size, targets);
-        Self { view, partitions, first_order, order, homes: &[], claims }
+        let (homes, claims) = match joined_partitions(request) {
+            Some(homes) => (homes, BTreeSet::new()),
+            None => (&[][..], claims(view, size, targets)),
+        };
+        Self { view, partitions, first_order, order, homes, claims }
     }
 
     /// Assigns every process in `order`, starting from `partial`.
@@ -140,6 +143,13 @@ impl<'a> ConstrainedAssigner<'a> {
         let process = self.view.processes()[process as usize].id.clone();
         NoPlace { process, constraints: constraints.collect() }
     }
+}
+
+/// Returns the current partition of each process, if there are new processes and the partitions stay the same.
+pub(crate) fn joined_partitions<'a>(request: &PartitionRequest<'a>) -> Option<&'a [Option<u32>]> {
+    let current = request.current.filter(|current| current.contains(&None))?;
+    let used: BTreeSet<u32> = current.iter().flatten().copied().collect();
+    used.into_iter().eq(0..request.partitions).then_some(current)
 }
 
 struct Round<'a, S> {

@@ -1,13 +1,14 @@
 //! The round-robin strategy: assigns processes to partitions in turn, in topological order.
 //!
-//! Invariants: partition sizes differ by at most one, unless processes conflict; neither shares nor
+//! Invariants: partition sizes differ by at most one, unless processes conflict or new ones join
+//! existing partitions, which get them in the order of their sizes; neither shares nor
 //! the seed are used. It ignores needs and rates, so it balances only networks of similar
 //! processes, and it cuts most of the traffic. It is the baseline for comparing other strategies.
 
 use std::cmp::Reverse;
 
 use crate::partitioning::{
-    constrained::{ConstrainedAssigner, PartialAssignment},
+    constrained::{ConstrainedAssigner, PartialAssignment, joined_partitions},
     strategy::{BalanceStrategy, PartitionRequest, StrategyFailure},
     topology::topological_order,
 };
@@ -34,7 +35,7 @@ impl BalanceStrategy for RoundRobin {
             members: vec![0; request.partitions as usize],
             turn: 0,
         };
-        if request.view.has_conflicts() {
+        if request.view.has_conflicts() || joined_partitions(request).is_some() {
             let each = i64::from(request.view.len() / request.partitions.max(1));
             let targets = vec![each; deal.members.len()];
             let deal = ConstrainedAssigner::of(request, order, |_| 1, &targets).assign(&deal)?;

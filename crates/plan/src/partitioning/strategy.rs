@@ -86,7 +86,8 @@ pub struct PartitionRequest<'a> {
     /// The current partition of each process, by process number; an inner `None` is an unassigned
     /// process. Numbers of partitions that are being removed may occur. An incremental strategy
     /// leaves processes where they are. The outer `None` means that the network is new, or was
-    /// partitioned in another way.
+    /// partitioned in another way. These numbers are positions among the network's partitions: the
+    /// numbers that users see may have gaps.
     pub current: Option<&'a [Option<u32>]>,
 }
 

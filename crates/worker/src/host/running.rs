@@ -218,6 +218,8 @@ pub(super) struct Running {
     /// Set to true to stop a source from submitting more messages.
     stop: watch::Sender<bool>,
     pub(super) is_source: bool,
+    /// Whether it is being drained for the release of its partition. It then cannot continue in another.
+    pub(super) is_leaving: bool,
     /// Whether the process runs OS commands.
     pub(super) is_command: bool,
     task: Option<AbortOnDropHandle<()>>,
@@ -269,6 +271,7 @@ impl Running {
             placement: watch::Sender::new(placement),
             stop: watch::Sender::new(false),
             is_source: matches!(kind, Component::Source(_)),
+            is_leaving: false,
             is_command: matches!(kind, Component::Process(maker) if maker.is_command),
             task: None,
             tasks: context.tasks.clone(),

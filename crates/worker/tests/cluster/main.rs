@@ -18,6 +18,7 @@ mod links;
 mod nats;
 mod options;
 mod quota;
+mod removal;
 mod requests;
 mod rig;
 mod secured;

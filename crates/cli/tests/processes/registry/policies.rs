@@ -224,7 +224,7 @@ fn configured_actions_run_once_for_an_alert_and_are_recorded() {
 
 #[test]
 #[ignore = "slow"]
-fn a_pin_follows_a_partition_that_a_merge_renumbers() {
+fn a_partition_keeps_its_number_and_pin_when_others_are_merged() {
     let cluster = Cluster::start();
     let (_first, _second) = (cluster.register("w1", &[]), cluster.register("w2", &[]));
     let file = apply(&cluster, "net", "");
@@ -235,7 +235,7 @@ fn a_pin_follows_a_partition_that_a_merge_renumbers() {
     cluster.run(&["partition", "merge", "net/0", "net/1"]).text(0);
     let holds = cluster.json(&["partition", "holds"]);
     let pins: Vec<_> = holds.iter().filter(|it| it["policy"] == "pin").collect();
-    assert_eq!((pins.len(), &pins[0]["partition"]), (1, &"net/1".into()));
+    assert_eq!((pins.len(), &pins[0]["partition"]), (1, &"net/2".into()));
 }
 
 #[test]

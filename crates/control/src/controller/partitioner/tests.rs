@@ -69,8 +69,8 @@ impl Cluster {
     }
 
     fn own_all(&mut self) {
-        let grant = |index| Grant { partition: id(index), owner: self.owner.clone() };
-        let grants = (0..self.partitions()).map(grant).collect();
+        let grant = |(partition, _)| Grant { partition, owner: self.owner.clone() };
+        let grants = self.state.all::<quorate_core::Partition>().map(grant).collect();
         self.run(&Command::AssignPartitions { grants });
     }
 

@@ -122,7 +122,7 @@ fn a_split_changes_one_partition_and_adds_others() {
 }
 
 #[test]
-fn the_last_partitions_take_the_numbers_that_a_merge_frees() {
+fn below_level_13_the_last_partitions_take_the_numbers_that_a_merge_frees() {
     let mut state = state(5);
     own_all(&mut state);
     let before: Vec<_> = [0, 2].map(|index| record(&state, index)).into();
@@ -213,10 +213,16 @@ fn what_contradicts_is_refused_with_field_and_rule() {
 }
 
 #[test]
-fn numbers_stay_without_a_gap() {
-    let numbers = |merged: &[u32], count| merged_numbers(&merged.iter().copied().collect(), count);
-    assert_eq!(numbers(&[1, 3], 5), [0, 1, 2, 1, 3]);
-    assert_eq!(numbers(&[3, 4], 5), [0, 1, 2, 3, 3]);
-    assert_eq!(numbers(&[0, 1, 2], 6), [0, 0, 0, 3, 1, 2]);
-    assert_eq!(numbers(&[0, 1], 2), [0, 0]);
+fn shares_follow_the_order_of_numbers_that_have_gaps() {
+    let mut state = state_with(4, |spec| spec.policy.shares = vec![1, 2, 6, 5]);
+    run(&mut state, &Command::RaiseLevel { to: quorate_core::Level::NEWEST }).unwrap();
+    let planned = merged(&state, &[0, 1]).unwrap();
+    run(&mut state, &planned.command).unwrap();
+    assert_eq!(refused(split_into(&state, 1, 2)).0, Reason::NotFound);
+    let planned = split_into(&state, 2, 3).unwrap();
+    run(&mut state, &planned.command).unwrap();
+
+    let numbers: Vec<u32> = state.all::<Partition>().map(|(id, _)| id.index()).collect();
+    assert_eq!(numbers, [0, 2, 3, 4, 5]);
+    assert_eq!(stored(&state, &name("net")).unwrap().1.spec.policy.shares, [3, 2, 5, 2, 2]);
 }

@@ -114,7 +114,8 @@ pub const LEVELS: &[(Level, &str)] = &[
          its holder's death; the grant of a raw request lasts until its holder lets go; the deletion of a range spares held \
          locks and existing networks; a put can keep its entry's deadline and session; creating a pool never changes one; \
          all clusters have the same defaults; rejections name fencing tokens; a network stores the choice to drop failed \
-         messages; a shard set is a record of its own, and its partitions can have names",
+         messages; a shard set is a record of its own, and its partitions can have names; a network's partitions keep \
+         their numbers",
     ),
 ];
 
@@ -242,6 +243,8 @@ pub(crate) const WITH_UNIQUE_POOLS: Level = Level(13);
 pub const WITH_ROOM: Level = Level(13);
 /// From this level, a shard set is a record of its own, partitions can have names, and no command for networks applies to a set.
 pub const WITH_SETS: Level = Level(13);
+/// From this level, a network's partitions keep their numbers, and the owner of one whose processes all leave can save it first.
+pub(crate) const WITH_STABLE_NUMBERS: Level = Level(13);
 
 impl Level {
     /// The level at which every log begins. Assumed for a member or client that does not report its

@@ -6,7 +6,8 @@
 //! (`Deleted`) until the ownership ends; a process that moves to another partition stays listed in
 //! such a tombstone until its former owner has stopped it. An epoch identifies one set of
 //! processes: an owned partition that gains or loses processes, or is removed, gets a new epoch,
-//! which fences a worker that still runs the moved processes.
+//! which fences a worker that still runs the moved processes. Only a partition whose processes all
+//! leave the network keeps its epoch, so that its owner can save them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,23 +20,24 @@ use crate::{
     base::{
         id::{Generation, Revision},
         key::{ConnectionId, Key, KeyRange, Kind, PartitionId},
-        level::{WITH_DEFINITIONS, WITH_LEAVING, WITH_UNOWNED_EPOCHS},
+        level::{WITH_DEFINITIONS, WITH_LEAVING, WITH_STABLE_NUMBERS, WITH_UNOWNED_EPOCHS},
         name::Name,
         resources::Resources,
     },
     cluster::setting::Settings,
     connections::connection::Connection,
     dataflow::{
-        network::{constraint, demand, described::DescribedPartitions},
+        network::{constraint, demand, described::DescribedPartitions, numbers},
         shard::{Shard, logical_name},
     },
     registry::{
         apply::{ownership, policy, resize},
-        policy::{BreakerOf, LostPools},
+        policy::{BreakerOf, LostPools, NextPartition},
     },
     store::{
         apply::draft::Draft,
         command::ApplyNetwork,
+        kind::RecordValue as _,
         mutation::{Mutation, planted},
         record::{
             Network, NetworkSpec, Parallelism, Partition, PartitionPolicy, PartitionState,
@@ -88,7 +90,13 @@ pub(crate) fn make(
     let ApplyNetwork { name, spec, assignment, basis } = command;
     spec.validate(draft.settings())?;
     spec.validate_chosen()?;
+    let has_stable_numbers = draft.state().level() >= WITH_STABLE_NUMBERS;
     validate_assignment(spec, assignment)?;
+    if has_stable_numbers && basis.is_some() {
+        validate_count(spec, assignment)?;
+    } else {
+        validate_no_gaps(spec, assignment)?;
+    }
     let mut spec = spec.clone();
     spec.canonicalize();
     constraint::check(&spec.processes, assignment).map_err(|conflict| {
@@ -104,6 +112,7 @@ pub(crate) fn make(
         Some((_, Record::Network(old))) => (ApplyOutcome::Updated, old.generation.next()),
         _ => (ApplyOutcome::Created, Generation(1)),
     };
+    numbers::refuse_reuse(draft.state(), name, assignment)?;
     pool::has_source(draft, &spec.policy)?;
     let mut partitions = partitions(draft, name, &spec, assignment);
     requirement::validate_demand(&spec.policy, &partitions)?;
@@ -118,12 +127,25 @@ pub(crate) fn make(
         [&partitions, &connections, &[(key.clone(), network.clone())].into()],
     )?;
     draft.put(&key, network);
-    policy::renumber_pins(draft, name, &partitions);
     end_kept_state(draft, &partitions);
-    let leaving = tombstones_for_moved_processes(draft, name, &partitions);
+    let staying = logical_processes(draft, &partitions);
+    let leaving = tombstones_for_moved_processes(draft, name, &partitions, &staying);
+    if has_stable_numbers {
+        remember_used_numbers(draft, name, &partitions, &leaving);
+    } else {
+        policy::renumber_pins(draft, name, &partitions);
+    }
     partitions.extend(leaving);
-    replace(draft, &KeyRange::in_network(Kind::Partition, name), partitions);
-    replace(draft, &KeyRange::in_network(Kind::Connection, name), connections);
+
+    let range = KeyRange::in_network(Kind::Partition, name);
+    for key in keys_except(draft, &range, &partitions) {
+        end_partition(draft, &key, &staying);
+    }
+    put_changed(draft, partitions);
+    for key in keys_except(draft, &KeyRange::in_network(Kind::Connection, name), &connections) {
+        draft.delete(&key);
+    }
+    put_changed(draft, connections);
     Ok((outcome, generation))
 }
 
@@ -136,6 +158,7 @@ pub(crate) fn delete(draft: &mut Draft<'_>, name: &Name) -> Result<Reply, Reject
     resize::remember_counts(draft, name);
     draft.forget(&LostPools(name));
     draft.forget(&BreakerOf(name));
+    draft.forget(&NextPartition(name));
     draft.delete(&Key::of::<DescribedPartitions>(name));
     let connections = draft.delete_range(&KeyRange::in_network(Kind::Connection, name)).len();
     let range = KeyRange::in_network(Kind::Partition, name);
@@ -155,11 +178,26 @@ fn is_live(record: &Record) -> bool {
 }
 
 fn validate_assignment(spec: &NetworkSpec, assignment: &[u32]) -> Result<(), Rejection> {
-    let (processes, partitions) = (spec.processes.len(), spec.policy.partitions);
+    let processes = spec.processes.len();
     if assignment.len() != processes {
         let rule = format!("one number per process: {processes}, not {}", assignment.len());
         return Err(Rejection::invalid("assignment", rule));
     }
+    Ok(())
+}
+
+fn validate_count(spec: &NetworkSpec, assignment: &[u32]) -> Result<(), Rejection> {
+    let partitions = spec.policy.partitions;
+    let used: BTreeSet<u32> = assignment.iter().copied().collect();
+    if used.len() != partitions as usize || used.contains(&u32::MAX) {
+        let rule = format!("{partitions} different numbers below {}", u32::MAX);
+        return Err(Rejection::invalid("assignment", rule));
+    }
+    Ok(())
+}
+
+fn validate_no_gaps(spec: &NetworkSpec, assignment: &[u32]) -> Result<(), Rejection> {
+    let partitions = spec.policy.partitions;
     let mut used = vec![false; partitions as usize];
     for (at, &partition) in assignment.iter().enumerate() {
         let Some(used) = used.get_mut(partition as usize) else {
@@ -264,6 +302,7 @@ fn tombstones_for_moved_processes(
     draft: &Draft<'_>,
     network: &Name,
     partitions: &BTreeMap<Key, Record>,
+    staying: &BTreeSet<Name>,
 ) -> BTreeMap<Key, Record> {
     let range = KeyRange::in_network(Kind::Partition, network);
     if draft.state().level() < WITH_LEAVING || draft.range(&range).next().is_none() {
@@ -273,19 +312,17 @@ fn tombstones_for_moved_processes(
         Record::Partition(partition) => Some(partition.clone()),
         _ => None,
     };
-    let all = partitions.values().filter_map(of);
-    let all: BTreeSet<Name> =
-        all.flat_map(|it| it.processes.clone()).map(|it| logical(draft, &it.id)).collect();
     let known = draft.range(&range).filter_map(|(key, record)| Some((key, of(&record.value)?)));
     let known: Vec<(&Key, Arc<Partition>)> = known.collect();
     let keys = known.iter().map(|(key, _)| *key).chain(partitions.keys());
-    let indices = keys.filter_map(Key::as_partition).map(|id| id.index());
-    let free = indices.max().map_or(0, |last| last.saturating_add(1))..;
+    let first = numbers::after(keys.filter_map(Key::as_partition));
+    let free = first.max(numbers::first_unused(draft.state(), network))..;
     let left = known.into_iter().filter_map(|(key, before)| {
         // A partition that is removed entirely becomes a tombstone itself.
         let after = of(partitions.get(key)?)?;
         let stays = |id: &Name| after.processes.binary_search_by(|it| it.id.cmp(id)).is_ok();
-        let goes = |it: &&PlacedProcess| !stays(&it.id) && all.contains(&logical(draft, &it.id));
+        let goes =
+            |it: &&PlacedProcess| !stays(&it.id) && staying.contains(&logical(draft, &it.id));
         let processes: Vec<_> = before.processes.iter().filter(goes).cloned().collect();
         let owner = before.owner.clone().filter(|_| !processes.is_empty())?;
         Some(Partition {
@@ -305,6 +342,48 @@ fn tombstones_for_moved_processes(
         (key, Record::Partition(Arc::new(partition)))
     };
     free.zip(left).map(record).collect()
+}
+
+/// Stores the first unused number, unless it follows from the partitions that stay.
+fn remember_used_numbers(
+    draft: &mut Draft<'_>,
+    network: &Name,
+    partitions: &BTreeMap<Key, Record>,
+    tombstones: &BTreeMap<Key, Record>,
+) {
+    let after = |records: &BTreeMap<Key, Record>| {
+        numbers::after(records.keys().filter_map(Key::as_partition))
+    };
+    let next = numbers::first_unused(draft.state(), network).max(after(tombstones));
+    let next = if next > after(partitions) { next } else { 0 };
+    draft.remember(&NextPartition(network), |stored| *stored = next);
+}
+
+/// Ends a partition that the network no longer has. Its owner may save it first, unless one of its processes is among the
+/// `staying`, and so can start elsewhere immediately.
+fn end_partition(draft: &mut Draft<'_>, key: &Key, staying: &BTreeSet<Name>) {
+    let (Some(id), Some(partition)) = (key.as_partition(), ownership::partition(draft, key)) else {
+        return;
+    };
+    let runs_on = partition.processes.iter().any(|it| staying.contains(&logical(draft, &it.id)));
+
+    if runs_on || draft.state().level() < WITH_STABLE_NUMBERS {
+        let may_still_save =
+            partition.state == PartitionState::Deleted && draft.policy(&id).must_release;
+        ownership::delete_or_tombstone(draft, key);
+        if may_still_save {
+            let epoch = Some(draft.epoch());
+            ownership::put(draft, key, Partition { epoch, ..(*partition).clone() });
+        }
+    } else if partition.state != PartitionState::Deleted {
+        ownership::remove(draft, &id);
+    }
+}
+
+/// Returns the [`logical`] names of the processes of these partitions.
+fn logical_processes(draft: &Draft<'_>, partitions: &BTreeMap<Key, Record>) -> BTreeSet<Name> {
+    let processes = partitions.values().filter_map(Partition::of).flat_map(|it| &it.processes);
+    processes.map(|process| logical(draft, &process.id)).collect()
 }
 
 /// Returns a process's name without its shard suffix, so that a resharded process moves like any
@@ -401,16 +480,14 @@ fn connections(
     crossing.into_iter().map(record).collect()
 }
 
-/// Makes a range hold exactly these records, writing only what differs.
-fn replace(draft: &mut Draft<'_>, range: &KeyRange, records: BTreeMap<Key, Record>) {
+/// Returns the stored keys of a range that `records` lacks.
+fn keys_except(draft: &Draft<'_>, range: &KeyRange, records: &BTreeMap<Key, Record>) -> Vec<Key> {
     let gone = draft.range(range).filter(|(key, _)| !records.contains_key(*key));
-    let gone: Vec<Key> = gone.map(|(key, _)| key.clone()).collect();
-    for key in &gone {
-        match key.kind {
-            Kind::Partition => ownership::delete_or_tombstone(draft, key),
-            _ => draft.delete(key),
-        }
-    }
+    gone.map(|(key, _)| key.clone()).collect()
+}
+
+/// Writes the records that differ from the stored ones.
+fn put_changed(draft: &mut Draft<'_>, records: BTreeMap<Key, Record>) {
     draft.reserve(records.len());
     for (key, record) in records {
         if draft.get(&key).is_none_or(|existing| existing.value != record) {

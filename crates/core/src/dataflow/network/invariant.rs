@@ -1,7 +1,7 @@
 //! Invariants of networks:
 //!
 //! - the stored spec is valid and canonical, and its policy leaves no choice open;
-//! - its partitions are numbered from 0 without gaps and none is empty; each process is in exactly
+//! - it has as many partitions as its policy says and none is empty; each process is in exactly
 //!   one of them, at a parallelism within its bounds; demand, load, required labels and
 //!   anti-affinity groups derive from the processes;
 //! - processes of one affinity group are in one partition, those of one anti-affinity group in
@@ -93,9 +93,9 @@ fn check_spec(name: &Name, network: &Network, report: &mut Report) {
 }
 
 fn check_partitions(name: &Name, spec: &NetworkSpec, parts: &Parts<'_>, report: &mut Report) {
-    let wanted = 0..spec.policy.partitions;
-    let numbered = parts.partitions.keys().copied().eq(wanted.clone());
-    report.require(numbered, name, format_args!("its partitions are {wanted:?}"));
+    let count = spec.policy.partitions;
+    let is_complete = parts.partitions.len() == count as usize;
+    report.require(is_complete, name, format_args!("it has {count} partitions"));
     let processes: BTreeMap<&Name, &Process> = spec.processes.iter().map(|p| (&p.id, p)).collect();
     let mut total = Resources::default();
     spec.processes.iter().for_each(|it| total.add(&it.needs, it.parallelism.min));

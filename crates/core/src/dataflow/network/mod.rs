@@ -6,6 +6,7 @@
 pub mod constraint;
 pub(crate) mod described;
 pub(crate) mod invariant;
+pub mod numbers;
 
 use std::collections::BTreeMap;
 

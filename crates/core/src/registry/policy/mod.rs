@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::handoff::has_gate;
 pub(crate) use self::record::{
-    BreakerOf, Cordon, DeletedSet, LostPools, PolicyId, Subject, WorkerName,
+    BreakerOf, Cordon, DeletedSet, LostPools, NextPartition, PolicyId, Subject, WorkerName,
 };
 pub use self::{
     breaker::{Breaker, breaker},

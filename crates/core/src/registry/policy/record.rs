@@ -20,7 +20,7 @@ use crate::{
         level::{
             WITH_BREAKERS, WITH_GATE, WITH_HEARTBEATS, WITH_KEPT_LINEAGE, WITH_LINKS,
             WITH_POLICIES, WITH_PROTECTED_SESSIONS, WITH_REPLICAS, WITH_REPORTS, WITH_ROOM,
-            WITH_SERVING_DRAINS, WITH_SETS, WITH_TEAMS,
+            WITH_SERVING_DRAINS, WITH_SETS, WITH_STABLE_NUMBERS, WITH_TEAMS,
         },
         name::Name,
     },
@@ -73,6 +73,8 @@ pub struct PolicyRecord {
     pub lost_pools: BTreeSet<Name>,
     /// Of a network: the failures that its partitions have in common.
     pub breaker: Breaker,
+    /// Of a network: the number after the highest that it has used. 0 while a partition of the network has that highest one.
+    pub next_partition: u32,
 }
 
 /// What the policies remember of a session.
@@ -134,6 +136,7 @@ extensible! {
         31 => run_lock in session, since WITH_PROTECTED_SESSIONS;
         32 => fallback in partition, since WITH_ROOM;
         33 => must_release in partition, since WITH_SETS;
+        34 => next_partition, since WITH_STABLE_NUMBERS;
     }
 }
 
@@ -150,6 +153,7 @@ pub(crate) struct WorkerName<'a>(pub(crate) &'a Name);
 pub(crate) struct Cordon<'a>(pub(crate) &'a Name);
 pub(crate) struct LostPools<'a>(pub(crate) &'a Name);
 pub(crate) struct BreakerOf<'a>(pub(crate) &'a Name);
+pub(crate) struct NextPartition<'a>(pub(crate) &'a Name);
 pub(crate) struct DeletedSet<'a>(pub(crate) &'a Name);
 
 macro_rules! subjects {
@@ -181,6 +185,7 @@ subjects! {
     Cordon<'_>, |it| PolicyId::Cordon(it.0.clone()), is_marked: bool;
     LostPools<'_>, |it| PolicyId::Network(it.0.clone()), lost_pools: BTreeSet<Name>;
     BreakerOf<'_>, |it| PolicyId::Network(it.0.clone()), breaker: Breaker;
+    NextPartition<'_>, |it| PolicyId::Network(it.0.clone()), next_partition: u32;
     DeletedSet<'_>, |it| PolicyId::DeletedSet(it.0.clone()), shard_counts: Vec<u32>;
 }
 

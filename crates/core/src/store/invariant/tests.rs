@@ -224,7 +224,7 @@ fn histories() {
 fn descriptions() {
     says(&with_network(|network| network.spec.processes.reverse()), "canonical order");
     says(&with_network(|network| network.spec.policy.partitions = 0), "is valid");
-    says(&with_network(|network| network.spec.policy.partitions = 3), "its partitions are 0..3");
+    says(&with_network(|network| network.spec.policy.partitions = 3), "it has 3 partitions");
     says(&with_network(|network| network.generation = Generation(0)), "its generation");
     let lost = |network: &mut crate::Network| drop(network.spec.processes.pop());
     says(&with_network(lost), "c is a process of its network");

@@ -269,7 +269,10 @@ impl Incarnation {
         let is_over = |name: &ProcessName, running: &Running| {
             // A process whose setup has changed restarts.
             let is_other = self.directory.setup(name).is_some_and(|now| now != running.setup);
-            !wanted.contains_key(name) || is_other || running.has_crashed()
+            let continues = wanted.get(name).is_some_and(|partition| {
+                !running.is_leaving || *partition.id() == running.partition()
+            });
+            !continues || is_other || running.has_crashed()
         };
         let gone: Vec<ProcessName> = self
             .running

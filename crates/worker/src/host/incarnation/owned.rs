@@ -143,9 +143,10 @@ impl Incarnation {
         self.sync(&id.network, emit).await;
     }
 
-    /// Starts to drain a partition that will move to another worker.
+    /// Starts to drain a partition that will move to another worker, or was removed from its network.
     fn prepare_move(&mut self, partition: OwnedPartition) {
         let id = partition.id().clone();
+        self.set_leaving(&id, true);
         let drain = self.drain(self.running.values().filter(|it| it.partition() == id).collect());
         let (drained, sender) = ((id.clone(), partition.epoch()), self.drained.0.clone());
         let task = tokio::spawn(async move {
@@ -161,8 +162,15 @@ impl Incarnation {
         drain(&running, self.surroundings.flow.clone(), self.limits.move_max)
     }
 
+    fn set_leaving(&mut self, id: &PartitionId, is_leaving: bool) {
+        for running in self.running.values_mut().filter(|it| it.partition() == *id) {
+            running.is_leaving = is_leaving;
+        }
+    }
+
     /// Cancels the move of a partition.
     async fn cancel_move(&mut self, id: &PartitionId) {
+        self.set_leaving(id, false);
         let of_it = self.running.iter().filter(|(_, it)| it.partition() == *id);
         let (sources, others): (Vec<_>, Vec<_>) = of_it.partition(|(_, it)| it.is_source);
         others.iter().for_each(|(_, it)| it.pause.set(false));
