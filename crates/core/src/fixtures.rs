@@ -24,6 +24,7 @@ use crate::{
     internal::define_network,
     registry::{
         policy::PolicyCommand,
+        set::SetCommand,
         standbys::ReplicaStep,
         status::{Abilities, Report},
     },
@@ -189,6 +190,8 @@ pub fn every_kind() -> State {
     let described = DescribedPartitions { count: 2, shares: vec![] };
     accept(&mut state, &Command::ReshapeNetwork(ReshapeNetwork { network, described }));
     add_standby(&mut state, &owners[1]);
+    let create = SetCommand::Create { name: name("s"), count: None, options: Default::default() };
+    accept(&mut state, &Command::Set(create));
     state
 }
 

@@ -23,6 +23,7 @@ pub use crate::{
     },
     base::{
         invisible::invisible_character,
+        shell::shell_word,
         units::{parse_bytes, parse_named},
     },
     cluster::action::MemberAction,

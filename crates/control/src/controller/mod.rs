@@ -14,6 +14,7 @@
 pub mod balancer;
 mod changes;
 mod connection_manager;
+mod converter;
 #[cfg(test)]
 mod day;
 mod deployer;
@@ -54,6 +55,7 @@ pub(crate) fn start(
     keep::<partitioner::Partitioner>(tasks, with);
     keep::<deployer::Deployer>(tasks, with);
     keep::<janitor::Janitor>(tasks, with);
+    keep::<converter::Converter>(tasks, with);
 }
 
 fn keep<C: runner::Controller>(

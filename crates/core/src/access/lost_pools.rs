@@ -13,7 +13,7 @@ use super::{AccessChange, Account, Area, Need, Permission, Right, Role};
 use crate::{
     allocations::pool::Allocation,
     base::{key::Key, name::Name},
-    registry::policy::LostPools,
+    registry::{policy::LostPools, set},
     store::{record::Network, state::State},
 };
 
@@ -64,17 +64,19 @@ pub(crate) fn after(state: &State, change: &AccessChange) -> Vec<PoolChange> {
     changes
 }
 
-/// Returns each network with the pools that it names, has allocations of, or has lost.
+/// Returns each set and network with the pools that it names, has allocations of, or has lost.
 fn uses(state: &State) -> BTreeSet<(Name, Name)> {
     let held = state.all::<Allocation>();
     let mut uses: BTreeSet<_> =
         held.filter_map(|(id, it)| Some((it.holder.network()?.clone(), id.pool))).collect();
-    for (name, network) in state.all::<Network>() {
+    for name in set::names(state) {
         let lost = state.policy(&LostPools(&name)).into_iter().flatten();
-        uses.extend(lost.chain(&network.spec.policy.pool).map(|it| (name.clone(), it.clone())));
+        let network = state.value::<Network>(&Key::network(&name));
+        let named = network.and_then(|network| network.spec.policy.pool.as_ref());
+        uses.extend(lost.chain(named).map(|it| (name.clone(), it.clone())));
     }
     // The partitions of a deleted network may still have allocations.
-    uses.retain(|(network, _)| state.get(&Key::network(network)).is_some());
+    uses.retain(|(network, _)| state.get(&set::definition_key(state, network)).is_some());
     uses
 }
 

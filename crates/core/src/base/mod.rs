@@ -43,6 +43,7 @@ pub mod level;
 pub mod name;
 pub mod partition;
 pub mod resources;
+pub(crate) mod shell;
 pub(crate) mod text;
 pub mod text_file;
 pub(crate) mod units;

@@ -125,7 +125,9 @@ pub(crate) fn replicas(replicas: &Replicas) -> u64 {
 pub(crate) fn route(route: &Route) -> u64 {
     let standbys = route.standbys.iter().flat_map(|it| [it.worker.as_str(), it.address.as_str()]);
     let texts = standbys.chain([route.error.as_str(), route.standby_error.as_str()]);
-    texts.map(|it| len(it.as_bytes())).chain(route.owner.iter().map(endpoint)).sum()
+    // A message has the name in both ids, and by itself.
+    let names = if route.is_named { 3 * len(route.partition.name().as_bytes()) } else { 0 };
+    names + texts.map(|it| len(it.as_bytes())).chain(route.owner.iter().map(endpoint)).sum::<u64>()
 }
 
 pub(crate) fn grant(grant: &Grant) -> u64 {

@@ -8,6 +8,7 @@ mod cluster;
 mod connections;
 mod generate;
 mod keys;
+mod registry;
 mod sessions;
 mod store;
 mod streams;

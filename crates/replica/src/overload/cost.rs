@@ -5,10 +5,11 @@
 //! estimate only schedules work: the limits that decide outcomes are enforced by apply.
 
 use quorate_core::{
-    Command, KeyRange, Kind, Operation, Record, SessionId, State, Test, Transaction,
+    Command, KeyRange, Kind, Operation, Record, SessionId, SetCommand, State, Test, Transaction,
     internal::{
         etcd::{EtcdCommand, Op, Txn},
         expiry::ExpiryCommand,
+        policy::PolicyCommand,
     },
 };
 
@@ -84,6 +85,12 @@ impl Weight {
                 .map(|kind| probe.sum(&KeyRange::in_network(kind, name), usize::MAX, |_| CHANGE))
                 .iter()
                 .sum(),
+            Command::Set(SetCommand::Create { count: Some(count), .. })
+            | Command::Policy(PolicyCommand::Resize(_, count)) => u64::from(*count) * CHANGE,
+            Command::Set(SetCommand::Change { add, remove, .. }) => {
+                (add.len() + remove.len()) as u64 * CHANGE
+            }
+            Command::Set(SetCommand::Delete(name)) => u64::from(state.partitions_in(name)) * CHANGE,
             _ => bytes * DESCRIBED_BYTE,
         };
         let cost = bytes + work.clamp(CHANGE, WORK_MAX);
@@ -128,6 +135,10 @@ pub fn reply_bytes(state: &State, ranges: &[(KeyRange, u64)]) -> usize {
 /// Returns whether a command keeps sessions and ownership working, or lets an operator stop a
 /// flood.
 fn is_control(command: &Command) -> bool {
+    // A few bytes of it can write 100,000 partitions.
+    if matches!(command, Command::Policy(PolicyCommand::Resize(..))) {
+        return false;
+    }
     matches!(
         command,
         Command::OpenSession { .. }

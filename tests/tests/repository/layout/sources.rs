@@ -1,5 +1,6 @@
 //! What every source file promises: docs at the top, nothing unfinished, no silenced lints, no
 //! watch channel locked in a `select!` handler, and no rule of a replayed feature level outside `core` and `storage`.
+//! Core's `registry` does not know `dataflow`, and only three files know how a set was stored as a network.
 //!
 //! Works on parsed sources, not on text: strings and comments never count.
 
@@ -40,6 +41,15 @@ const SYSTEM_MODULES: &[&str] = &["libc", "linux", "nix", "rustix"];
 const UNIX: &[&str] = &["commands", "python", "supervisor", "worker"];
 const LINUX_MODULES: &[&str] = &["libc", "linux"];
 const SYSTEM_PATHS: &[&str] = &["/proc", "/sys"];
+/// The beginnings of the dummy processes of a set that is stored as a network, and of its workers' labels.
+const SET_TEXTS: &[&str] =
+    &["shard-", "shards:", "component:shard", "quorate.resizable", "quorate.sets"];
+/// The files that may know those.
+const SET_FILES: &[&str] = &[
+    "crates/core/src/registry/set/former.rs",
+    "crates/core/src/registry/set/workers.rs",
+    "crates/core/src/dataflow/apply/former_set.rs",
+];
 /// The commands for locks, pools and sets, which must not need the dataflow crate.
 const WITHOUT_DATAFLOW: &[&str] = &["leased", "lock", "pool", "sidecar"];
 
@@ -63,6 +73,8 @@ const RULES: &[Rule] = &[
     watch_guards,
     replayed_levels,
     dataflow_imports,
+    registry_below_dataflow,
+    former_sets,
 ];
 
 /// What breaks a rule in any source file. All rules at once: parsing takes longer than they do.
@@ -112,18 +124,56 @@ fn allow_attributes(source: &Source) -> Vec<String> {
     found
 }
 
+/// Returns the text of a file of the product, without its tests.
+fn product_text(source: &Source) -> Option<&str> {
+    let path = source.path.to_string_lossy();
+    let is_product = path.starts_with("crates/") && path.split('/').nth(2) == Some("src");
+    let is_test = source.test_only || path.contains("/tests/");
+    source.text.split("#[cfg(test)]\nmod tests {").next().filter(|_| is_product && !is_test)
+}
+
+fn registry_below_dataflow(source: &Source) -> Vec<String> {
+    let mut found = Vec::new();
+    if source.path.starts_with("crates/core/src/registry") {
+        each_tokens(product_text(source).unwrap_or_default(), &["dataflow"], &mut |window| {
+            if let [TokenTree::Ident(name), ..] = window
+                && name == "dataflow"
+            {
+                found.push(format!(":{}: `registry` uses `dataflow`", name.span().start().line));
+            }
+        });
+    }
+    found
+}
+
+fn former_sets(source: &Source) -> Vec<String> {
+    let mut found = Vec::new();
+    if SET_FILES.iter().any(|file| source.path == Path::new(file)) {
+        return found;
+    }
+    each_tokens(product_text(source).unwrap_or_default(), SET_TEXTS, &mut |window| {
+        let [TokenTree::Literal(literal), ..] = window else { return };
+        let text = literal.to_string();
+        let text = text.trim_start_matches(['b', 'r', '#', '"']);
+        if SET_TEXTS.iter().any(|known| text.starts_with(known)) {
+            let line = literal.span().start().line;
+            found.push(format!(":{line}: only {} may know {literal}", SET_FILES.join(", ")));
+        }
+    });
+    found
+}
+
 /// Finds what could test for a feature level below the served ones. `core` keeps its constants for them private, which
 /// leaves the lowest level, and levels that are given by number.
 fn replayed_levels(source: &Source) -> Vec<String> {
     const SERVED_MIN: u8 = 12;
     let path = source.path.to_string_lossy();
-    let is_product = path.starts_with("crates/") && path.split('/').nth(2) == Some("src");
     let mut found = Vec::new();
-    if source.test_only || !is_product || path.starts_with("crates/storage/") {
+    let Some(product) = product_text(source).filter(|_| !path.starts_with("crates/storage/"))
+    else {
         return found;
-    }
+    };
 
-    let product = source.text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
     let is_replayed = |number: &str| number.parse().is_ok_and(|level: u8| level <= SERVED_MIN);
     let is_core = path.starts_with("crates/core/");
     each_tokens(product, &["Level"], &mut |window| {
@@ -355,6 +405,17 @@ mod tests {
             dataflow_imports(&Source { path, ..source("use quorate_worker::guard;") }).len()
         };
         assert_eq!(["lock.rs", "sidecar/mod.rs", "worker/run.rs"].map(found), [1, 1, 0]);
+    }
+
+    #[test]
+    fn dataflow_in_the_registry_and_dummy_processes_elsewhere_are_found() {
+        let text =
+            "/// See `dataflow`.\nuse crate::{dataflow::A}; fn f() { format!(\"shard-{n}\"); }";
+        let at = |path: &str| Source { path: path.into(), ..source(text) };
+        assert_eq!(registry_below_dataflow(&at("crates/core/src/registry/a.rs")).len(), 1);
+        assert_eq!(registry_below_dataflow(&at("crates/core/src/store/a.rs")).len(), 0);
+        assert_eq!(former_sets(&at("crates/plan/src/a.rs")).len(), 1);
+        assert_eq!(former_sets(&at(SET_FILES[0])).len(), 0);
     }
 
     #[test]

@@ -14,12 +14,15 @@ use crate::{
     },
     cluster::action::{self, Action, MemberAction},
     keys::reserved::NETWORKS,
-    registry::policy::PolicyCommand,
+    registry::{
+        policy::PolicyCommand,
+        set::{SetCommand, definition_key},
+    },
     store::{
         apply::{Effects, draft::Draft},
         command::{Command, Origin},
         kind::RecordValue as _,
-        record::{Entry, Record},
+        record::{Entry, Network, Record},
         state::State,
     },
     streams::{event::Change, notice::NoticeKind},
@@ -33,13 +36,18 @@ pub(crate) fn record(state: &State, command: &Command, origin: &Origin, effects:
 
     let mut draft = Draft::new(state);
     match command {
-        Command::DeleteNetwork { name } => forget(&mut draft, &Key::network(name)),
+        Command::DeleteNetwork { name } | Command::Set(SetCommand::Delete(name)) => {
+            forget(&mut draft, &Key::network(name));
+        }
         Command::DeletePool { name } => forget(&mut draft, &Key::pool(name)),
         _ => {}
     }
     if let Some((kind, action)) = of_command(state, command, effects) {
         // Nothing would delete the record of a network that does not exist.
-        let exists = |key: &Key| kind == NoticeKind::PoolCreated || state.get(key).is_some();
+        let exists = |key: &Key| {
+            let stored = key.id::<Network>().map(|name| definition_key(state, &name));
+            kind == NoticeKind::PoolCreated || state.get(stored.as_ref().unwrap_or(key)).is_some()
+        };
         let key = action::key(kind, action.scope(kind).filter(exists).as_ref());
         draft.put(&key, Record::Action(Arc::new(action)));
     }

@@ -61,7 +61,10 @@ impl State {
         // other policy facts would blame the workers for the end of their sessions.
         for (id, record) in policies {
             let mut kept = self.policy_record(&id).cloned().unwrap_or_default();
-            if kept.partition.pinned.is_none() && record.partition.pinned.is_some() {
+            if kept.partition.must_release {
+                kept.partition.end_removal();
+                self.set_policy(&id, kept);
+            } else if kept.partition.pinned.is_none() && record.partition.pinned.is_some() {
                 kept.partition.pinned = record.partition.pinned;
                 self.set_policy(&id, kept);
             }

@@ -1,6 +1,6 @@
 //! The last write of data, which shows whether a cluster has data that another lacks.
 //!
-//! Data is what clients store: keys that are not bound to a session, networks, pools, roles, accounts and
+//! Data is what clients store: keys that are not bound to a session, networks, sets and their names, pools, roles, accounts and
 //! settings. Sessions, locks, ownership, reports, expiries and autoscaling are not data.
 //!
 //! Invariant: a restore keeps the record, so it names an earlier cluster until the new one is written to.
@@ -17,6 +17,7 @@ use crate::{
         level::{WITH_LAST_WRITE, WITH_SWITCHES},
     },
     keys::{expiry::ExpiryCommand, reserved::NETWORKS},
+    registry::set::SetCommand,
     store::{
         command::Command,
         hash,
@@ -102,19 +103,27 @@ fn is_worker_report(key: &[u8]) -> bool {
 impl State {
     /// Records `event` as the last write, if it changed data.
     pub(crate) fn note_write(&mut self, term: Term, command: &Command, event: &Event) {
-        let is_automatic = match command {
-            Command::Expiry(ExpiryCommand::Expire) | Command::ScaleProcesses(_) => true,
-            Command::ReshapeNetwork(_) => &*event.origin.label == SCALER,
-            _ => false,
+        let is_write = match command {
+            Command::Expiry(ExpiryCommand::Expire)
+            | Command::ScaleProcesses(_)
+            | Command::Set(SetCommand::Convert(_)) => false,
+            Command::ReshapeNetwork(_) if &*event.origin.label == SCALER => false,
+            // The names of a set are stored only in its partitions.
+            Command::Set(SetCommand::Change { .. }) => true,
+            _ => event.changes.iter().any(changes_data),
         };
-        if self.level >= WITH_LAST_WRITE && !is_automatic && event.changes.iter().any(changes_data)
-        {
+        if self.level >= WITH_LAST_WRITE && is_write {
             let mut write = self.write_at(term, event.revision);
             if self.level >= WITH_SWITCHES {
                 write.count = self.last_write.as_ref().map_or(0, |last| last.count) + 1;
             }
             self.last_write = Some(write);
         }
+    }
+
+    /// Records a last write from below feature level 11, before a change that the search would take for a later one.
+    pub(crate) fn keep_last_write(&mut self) {
+        self.last_write = Some(last_write(self));
     }
 
     fn write_at(&self, term: Term, revision: Revision) -> LastWrite {

@@ -2,8 +2,6 @@
 //!
 //! Invariant: conversion keeps ids, owners, epochs, pins, standbys and lineage, so nothing moves.
 
-use std::sync::Arc;
-
 use super::{
     definition::{define_network, key, put_options},
     network,
@@ -31,14 +29,14 @@ use crate::{
             Set, ShardSet, ShardSetOptions,
             former::{self, SHARDS_MAX, process_id},
             new_partition, refuse_as_network,
-            workers::{RESIZABLE_LABEL, counting_shards, set_of},
+            workers::RESIZABLE_LABEL,
         },
         standbys::Replicas,
     },
     store::{
         apply::draft::Draft,
         command::{ApplyNetwork, Command},
-        record::{Entry, Network, NetworkSpec, Partition, PartitionState, Process, Record, Worker},
+        record::{Entry, Network, NetworkSpec, Partition, PartitionState, Process},
         rejection::{Reason, Rejection},
         reply::Reply,
         size,
@@ -70,6 +68,15 @@ pub(super) fn refuse_change(state: &State, network: &ApplyNetwork) -> Result<(),
         return Ok(());
     }
     refuse_as_network(state, name)?;
+    let is_of_set = |(_, partition): &(PartitionId, &Partition)| partition.processes.is_empty();
+    if stored.is_none()
+        && let Some((id, _)) = state.all_in::<Partition>(name).find(is_of_set)
+    {
+        let message = format!(
+            "{id} of the deleted shard set has yet to be released; try again when it is, or its owner's session has expired"
+        );
+        return Err(Rejection::new(Reason::PreconditionFailed, message));
+    }
     former::of(name, spec).map_or(Ok(()), |set| {
         let message = format!(
             "a shard set is no longer described as a network; create it with `quorate shards create {name} {}` or CreateShardSet",
@@ -93,7 +100,8 @@ pub(crate) fn resize(draft: &mut Draft<'_>, name: &Name, count: u32) -> Result<R
     if count == before {
         return Ok(Reply::Changed { changed: 0 });
     }
-    resize::check(state, &set, &model.needs, (before, count, SHARDS_MAX))?;
+    // Its network may have been edited to have another count.
+    resize::check(state, &ShardSet { count: before, ..set }, &model.needs, count, SHARDS_MAX)?;
     if state.level() >= WITH_SHARES {
         check_process_bytes(state, size::process(model) * u64::from(count))?;
     }
@@ -153,7 +161,7 @@ pub(crate) fn convert(draft: &mut Draft<'_>, name: &Name) -> Reply {
             draft.delete_if_present(&key);
         }
         convert_partitions(draft, name);
-        convert_workers(draft, name);
+        set::adopt_workers(draft, name);
     } else if let Some(found) = state.value::<Set>(&Key::set(name)) {
         let is_missing =
             |number: &u32| state.partition(&PartitionId::new(name.clone(), *number)).is_none();
@@ -177,17 +185,6 @@ fn convert_partitions(draft: &mut Draft<'_>, name: &Name) {
         standbys::put(draft, &id, Replicas { processes: Vec::new(), ..standbys::get(draft, &id) });
     }
     draft.delete_range(&KeyRange::in_network(Kind::Throughput, name));
-}
-
-fn convert_workers(draft: &mut Draft<'_>, name: &Name) {
-    for (id, worker) in draft.state().all::<Worker>() {
-        if set_of(worker).as_ref() == Some(name) {
-            let converted = counting_shards(worker.clone());
-            if converted != *worker {
-                draft.put(&Key::worker(&id), Record::Worker(Arc::new(converted)));
-            }
-        }
-    }
 }
 
 /// Checks that every shard is the partition of its number.

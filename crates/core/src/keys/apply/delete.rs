@@ -17,6 +17,7 @@ use crate::{
         level::WITH_SPARED_KEYS,
     },
     keys::reserved::{NETWORKS, network_of_key, session_of_place},
+    registry::set::definition_key,
     store::{
         apply::draft::Draft,
         record::{Record, Versioned},
@@ -65,7 +66,7 @@ fn is_place(key: &Key, bound_to: Option<SessionId>) -> bool {
 /// Returns the first key after those of the network that `key` belongs to, if `range` must spare them.
 fn end_of_spared_network(draft: &Draft<'_>, range: &KeyRange, key: &Key) -> Option<String> {
     let network = network_of_key(&key.bytes)?;
-    draft.get(&Key::network(&network))?;
+    draft.get(&definition_key(draft.state(), &network))?;
     let area = key.bytes.split_inclusive(|byte| *byte == b'/').take(3).map(<[u8]>::len).sum();
     let area = &key.bytes[..area];
     // `0` follows `/`.

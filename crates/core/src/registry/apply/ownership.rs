@@ -6,7 +6,7 @@
 //!      ^                           |                       |
 //!      +------- session ends ------+------- released ------+
 //!
-//! assigned, releasing -- removed from its network --> deleted -- released, session ends --> record removed
+//! assigned, releasing -- removed, or its set deleted --> deleted -- released, session ends --> record removed
 //! ```
 //!
 //! While a move waits for a warm-up or the gate, its partition stays assigned and already has its target.
@@ -38,6 +38,7 @@ use crate::{
         key::{Key, KeyRange, LoadId, PartitionId},
         level::{WITH_BREAKERS, WITH_COMPONENTS, WITH_ISOLATION, WITH_ROOM},
         name::Name,
+        shell::shell_word,
     },
     registry::{
         component,
@@ -368,8 +369,9 @@ fn require_room(state: &State, moves: &[(&PartitionId, Option<Name>)]) -> Result
     }
     for (id, _) in untargeted {
         if !room.reserve_anywhere(id) {
+            let word = shell_word(&id.to_string());
             return refuse(format!(
-                "no other worker has room for {id}; `quorate partition explain {id}` shows why"
+                "no other worker has room for {id}; `quorate partition explain {word}` shows why"
             ));
         }
     }
@@ -721,8 +723,7 @@ pub(crate) fn relinquish(draft: &mut Draft<'_>, key: &Key, ending: Ending) {
         allocation::ownership_ended(draft, &id);
         status::remove(draft, &id);
         if draft.policy(&id).must_release {
-            // A name that returns is a new partition, which inherits nothing from the removed one.
-            draft.remember(&id, |facts| *facts = PartitionFacts::default());
+            draft.remember(&id, PartitionFacts::end_removal);
             if partition.state != PartitionState::Deleted {
                 let state = PartitionState::Unassigned;
                 return put(draft, key, Partition { owner: None, state, ..(*partition).clone() });

@@ -27,14 +27,16 @@ use crate::{
     },
 };
 
-/// Checks that a set whose shards each have these `needs` can grow from `before` to `count`.
+/// Checks that a set whose shards each have these `needs` can grow to `count`.
 pub(crate) fn check(
     state: &State,
     set: &ShardSet,
     needs: &Resources,
-    (before, count, count_max): (u32, u32, u32),
+    count: u32,
+    count_max: u32,
 ) -> Result<(), Rejection> {
     let name = &set.name;
+    let before = set.count;
     if count == 0 || !count.is_multiple_of(before) || count > count_max {
         let rule = format!(
             "must be a multiple of the present {before}, and at most {count_max}, not {count}"

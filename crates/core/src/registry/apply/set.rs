@@ -11,11 +11,14 @@ use crate::{
     registry::{
         options::OwnershipOptions,
         policy::{BreakerOf, DeletedSet, LostPools},
-        set::{SHARDS_MAX, Set, ShardSet, ShardSetOptions, new_partition},
+        set::{
+            SHARDS_MAX, Set, ShardSet, ShardSetOptions, former, new_partition,
+            workers::{counting_shards, set_of},
+        },
     },
     store::{
         apply::draft::Draft,
-        record::{Partition, PartitionState, Record},
+        record::{Partition, PartitionState, Record, Worker},
         rejection::{Reason, Rejection},
         reply::Reply,
         state::State,
@@ -50,7 +53,20 @@ pub(crate) fn create(
     };
     add_shards(draft, name, 0..set.count);
     put(draft, name, set);
+    adopt_workers(draft, name);
     Ok(Reply::Changed { changed: 1 })
+}
+
+/// Counts the capacity of a new record's workers in shards. They may have registered while a set of its name was a network.
+pub(crate) fn adopt_workers(draft: &mut Draft<'_>, name: &Name) {
+    for (id, worker) in draft.state().all::<Worker>() {
+        if set_of(worker).as_ref() == Some(name) {
+            let adopted = counting_shards(worker.clone());
+            if adopted != *worker {
+                draft.put(&Key::worker(&id), Record::Worker(Arc::new(adopted)));
+            }
+        }
+    }
 }
 
 /// Checks that no worker still holds a shard of a deleted set that had this name, and divided the work differently. That work
@@ -59,11 +75,11 @@ pub(crate) fn create(
 /// # Errors
 /// Fails with `PreconditionFailed`, and names such a shard.
 pub fn check_no_remnant(state: &State, wanted: &ShardSet) -> Result<(), Rejection> {
-    let counts = state.policy(&DeletedSet(&wanted.name)).filter(|_| !wanted.is_named);
+    let was_resized = !wanted.is_named && state.policy(&DeletedSet(&wanted.name)).is_some();
     for (id, partition) in state.all_in::<Partition>(&wanted.name) {
         let Some(owner) = &partition.owner else { continue };
         let is_alike = state.worker(&owner.worker).is_some_and(|it| wanted.is_served_by(it));
-        if !is_alike || counts.is_some() {
+        if !is_alike || was_resized || former::is_merged(&id, &partition.processes) {
             let message = format!(
                 "worker {} has yet to release {id} of the deleted shard set; try again when it has, or its session has expired",
                 owner.worker
@@ -160,7 +176,7 @@ pub(crate) fn resize(draft: &mut Draft<'_>, name: &Name, count: u32) -> Result<R
         return Err(resize::refusal(name, "its merged partitions have yet to be released"));
     }
     let set = ShardSet::of_record(name, stored);
-    resize::check(state, &set, &new_partition().demand, (before, count, SHARDS_MAX))?;
+    resize::check(state, &set, &new_partition().demand, count, SHARDS_MAX)?;
 
     put(draft, name, Set { count, is_resized: true, ..stored.clone() });
     add_shards(draft, name, before..count);

@@ -14,7 +14,7 @@ use crate::{
     base::{
         id::{Epoch, Revision, SessionId},
         key::{Key, PartitionId},
-        level::{WITH_BREAKERS, WITH_POSTPONED_MOVES},
+        level::{WITH_BREAKERS, WITH_POSTPONED_MOVES, WITH_SETS},
         name::Name,
     },
     registry::{
@@ -96,7 +96,13 @@ fn apply(draft: &mut Draft<'_>, session: SessionId, id: &PartitionId, report: &R
     }
 
     let Some(found) = partition(draft, &Key::partition(id)) else { return false };
-    if found.state == PartitionState::Deleted && !matches!(report, Report::Released(..)) {
+    // A removal keeps the epoch, so the owner may give the partition back before it has noticed that.
+    let ends_ownership = match report {
+        Report::Released(..) => true,
+        Report::Failed(..) => draft.state().level() >= WITH_SETS,
+        _ => false,
+    };
+    if found.state == PartitionState::Deleted && !ends_ownership {
         return false;
     }
     if let Report::StateLost(cause) = report {
@@ -129,6 +135,13 @@ fn apply(draft: &mut Draft<'_>, session: SessionId, id: &PartitionId, report: &R
         Report::Kept(_) => kept(draft, id, owner),
         Report::TaskFailed(_, error) => task_failed(draft, id, owner, error),
         Report::Released(_, seen) => released(draft, id, &found, *seen),
+        // If its name has returned, that is a new partition, which has not failed.
+        Report::Failed(..)
+            if found.state == PartitionState::Deleted || draft.policy(id).must_release =>
+        {
+            ownership::relinquish(draft, &Key::partition(id), Ending::Released);
+            true
+        }
         Report::Failed(_, error) => failed(draft, id, owner, error),
         Report::SaveFailed(_, error) => save_failed(draft, id, &found, owner, error),
         Report::PreloadFailed(error) => {

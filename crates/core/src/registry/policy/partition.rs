@@ -190,6 +190,12 @@ impl PartitionFacts {
         self.forget_crashes();
     }
 
+    /// Records that the ownership of a removed partition has ended. If its name has returned, that is a new partition, which
+    /// inherits nothing. A pin was set after the return.
+    pub(crate) fn end_removal(&mut self) {
+        *self = Self { pinned: self.pinned.take(), ..Self::default() };
+    }
+
     /// Returns the record without the facts that no longer matter.
     pub(crate) fn pruned(
         &self,

@@ -22,7 +22,7 @@ use crate::{
     store::{
         record::{
             Network, NetworkSpec, Partition, PartitionPolicy, PartitionState, PlacedProcess,
-            Process,
+            Process, Worker,
         },
         state::State,
     },
@@ -85,6 +85,11 @@ pub fn is_merged(id: &PartitionId, processes: &[PlacedProcess]) -> bool {
     !processes.is_empty() && !shards(processes).eq([id.index()])
 }
 
+/// Returns the count that a partition's set was created with. Returns `None` in a network of another kind.
+pub(crate) fn initial_count_of(id: &PartitionId, partition: &Partition) -> Option<u32> {
+    initial_count(&id.network, &partition.requires)
+}
+
 /// Returns the shards that dummy processes stand for.
 pub fn shards(processes: &[PlacedProcess]) -> impl Iterator<Item = u32> {
     processes.iter().filter_map(|it| it.id.as_str().strip_prefix(PROCESS_PREFIX)?.parse().ok())
@@ -106,11 +111,16 @@ pub fn is_conversion_due(state: &State, name: &Name) -> bool {
         return false;
     };
 
-    let (new, old): (Vec<_>, Vec<_>) =
-        set.workers(state).into_iter().partition(|it| knows_sets(it));
-    let is_upgraded = new.iter().any(|worker| worker.session.is_some());
-    old.iter().all(|worker| worker.session.is_none() && is_upgraded)
-        && is_plain(&set, &network.spec)
+    let workers = set.workers(state);
+    let is_upgraded = workers.iter().any(|worker| knows_sets(worker) && worker.session.is_some());
+    let needs_network =
+        |worker: &Worker| !knows_sets(worker) && (worker.session.is_some() || !is_upgraded);
+    if workers.into_iter().any(needs_network) || !is_plain(&set, &network.spec) {
+        return false;
+    }
+
+    // A program that registers by itself may have any name. This reads all workers, so it comes last.
+    !state.all::<Worker>().any(|(_, worker)| set.is_served_by(worker) && needs_network(worker))
 }
 
 fn is_plain(set: &ShardSet, stored: &NetworkSpec) -> bool {

@@ -145,13 +145,16 @@ pub(crate) fn registered(state: &State, worker: Worker) -> Result<Worker, Reject
     let Some(set) = set_of(&worker).filter(|_| state.level() >= WITH_SETS) else {
         return Ok(worker);
     };
-    if !knows_sets(&worker) && state.value::<Set>(&Key::set(&set)).is_some() {
+    if knows_sets(&worker) && former::find(state, &set).is_none() {
+        return Ok(counting_shards(worker));
+    }
+    if state.value::<Set>(&Key::set(&set)).is_some() {
         let message = format!(
             "this worker cannot serve the shard set {set}, which is no longer stored as a network; upgrade its Quorate library"
         );
         return Err(Rejection::new(Reason::PreconditionFailed, message));
     }
-    Ok(if former::find(state, &set).is_some() { worker } else { counting_shards(worker) })
+    Ok(worker)
 }
 
 /// Returns a worker whose capacity counts shards, in place of the unit in which it registers.

@@ -194,6 +194,7 @@ fn run(
         Command::SetQuota(command) => state.set_quota(command),
         Command::Etcd(EtcdCommand::Compact(to)) => state.raise_floor(*to),
         Command::RetireMember { id } => state.forget_member(*id),
+        Command::Set(SetCommand::Convert(_)) if !changes.is_empty() => state.keep_last_write(),
         _ => {}
     }
 

@@ -100,6 +100,10 @@ impl State {
                 &id,
                 format_args!("a policy record has its partition"),
             );
+            let is_asked = self.partition(&id).is_some_and(|it| {
+                matches!(it.state, PartitionState::Releasing | PartitionState::Deleted)
+            });
+            report.require(is_asked || !facts.must_release, &id, format_args!("its removal lasts"));
             let holds = facts.handoff_in_progress().is_none()
                 || !crate::registry::policy::is_served(self, &id);
             report.require(holds, &id, format_args!("its handoff ends when it is served"));

@@ -585,7 +585,7 @@ define_kinds! {
         worker: None,
         session: None,
         size: |_| 0,
-        notice: None,
+        notice: Some(notice::set),
     }
 }
 

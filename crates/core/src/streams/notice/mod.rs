@@ -15,6 +15,7 @@
 mod action;
 mod partition;
 pub(crate) mod record;
+mod set;
 #[cfg(test)]
 mod tests;
 
@@ -22,6 +23,7 @@ use std::collections::BTreeSet;
 
 pub(crate) use partition::{partition, partition_status};
 pub(crate) use record::{account, alert, member, network, role, session, setting, worker};
+pub(crate) use set::set;
 
 use crate::{
     base::{
@@ -84,11 +86,11 @@ kinds! {
     PartitionFailed = "partition_failed",
     /// A partition that had lost or been released by its owner has an owner again.
     PartitionRecovered = "partition_recovered",
-    /// A network was created.
+    /// A network or shard set was created.
     NetworkCreated = "network_created",
-    /// A network was changed.
+    /// A network was changed, or a shard set was resized.
     NetworkChanged = "network_changed",
-    /// A network was deleted.
+    /// A network or shard set was deleted.
     NetworkDeleted = "network_deleted",
     /// A session ended.
     SessionEnded = "session_ended",
@@ -130,7 +132,7 @@ kinds! {
     ConnectionRetried = "connection_retried",
     /// The parallelism of a network's processes was changed.
     ProcessesScaled = "processes_scaled",
-    /// Only the options of a network were changed.
+    /// Only the options of a network or shard set were changed.
     NetworkOptionsChanged = "network_options_changed",
     /// A network change was accepted, and waits for a drain.
     NetworkChangeRequested = "network_change_requested",
@@ -160,6 +162,12 @@ kinds! {
     MemberPromoted = "member_promoted",
     /// A coordinator was elected after the former leader had failed or was cut off.
     LeaderElected = "leader_elected",
+    /// A partition was added to a named set.
+    PartitionAdded = "partition_added",
+    /// A partition was removed from a named set. Its owner, if any, was asked to save and release it.
+    PartitionRemoved = "partition_removed",
+    /// A shard set that an earlier release had stored as a network became a record.
+    SetConverted = "set_converted",
 }
 
 impl NoticeKind {
@@ -233,8 +241,8 @@ pub fn of_event(event: &Event) -> Vec<Notice> {
 }
 
 /// Returns the notices for one revision's changes. `at` is the revision and its time in
-/// milliseconds since the Unix epoch. `changes` must include all changes of workers, partitions and
-/// sessions.
+/// milliseconds since the Unix epoch. `changes` must include all changes of workers, partitions,
+/// sessions, sets and networks.
 pub fn of_changes<'a>(
     at: (Revision, u64),
     origin: &Origin,
@@ -271,12 +279,18 @@ pub(crate) type MakeNotice = fn(ChangedRecord<'_>, &Context) -> Option<NoticeBod
 pub(crate) struct Context {
     /// Sessions that ended.
     ended: BTreeSet<SessionId>,
+    /// The keys of the sets and networks whose own records changed.
+    definitions: BTreeSet<Key>,
 }
 
 impl Context {
     fn of<'a>(changes: impl Iterator<Item = ChangedRecord<'a>>) -> Self {
         let mut ended = BTreeSet::new();
+        let mut definitions = BTreeSet::new();
         for ChangedRecord { key, previous, current } in changes {
+            if matches!(key.kind, Kind::Set | Kind::Network) {
+                definitions.insert(key.clone());
+            }
             match (previous, current) {
                 (Some(Record::Worker(before)), Some(Record::Worker(after)))
                     if after.state == WorkerState::Down =>
@@ -287,6 +301,6 @@ impl Context {
                 _ => {}
             }
         }
-        Self { ended }
+        Self { ended, definitions }
     }
 }

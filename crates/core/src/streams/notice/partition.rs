@@ -12,6 +12,10 @@ use crate::{
 };
 
 pub(crate) fn partition(change: ChangedRecord<'_>, context: &Context) -> Option<NoticeBody> {
+    super::set::membership(change, context).or_else(|| ownership(change, context))
+}
+
+fn ownership(change: ChangedRecord<'_>, context: &Context) -> Option<NoticeBody> {
     let (before, after) = change.values::<Partition>();
     let owner = |partition: Option<&'_ Partition>| partition.and_then(|it| it.owner.clone());
     let (kind, worker, text) = match (owner(before), owner(after)) {

@@ -3,6 +3,7 @@
 use super::{ChangedRecord, Context, NoticeBody, NoticeKind};
 use crate::{
     access::{Account, Role},
+    base::key::Key,
     cluster::{
         alert::{Alert, AlertId},
         setting,
@@ -39,8 +40,17 @@ pub(crate) fn worker(change: ChangedRecord<'_>, _: &Context) -> Option<NoticeBod
     Some(NoticeBody { worker: change.key.id::<Worker>(), ..body(change, kind, text) })
 }
 
-pub(crate) fn network(change: ChangedRecord<'_>, _: &Context) -> Option<NoticeBody> {
+pub(crate) fn network(change: ChangedRecord<'_>, context: &Context) -> Option<NoticeBody> {
+    let name = change.key.id::<Network>()?;
+    // A set that takes the place of its network has the notice.
+    if context.definitions.contains(&Key::set(&name)) {
+        return None;
+    }
+
     let what = |network: &Network| {
+        if let Some(text) = super::set::describe_former(&name, network) {
+            return text;
+        }
         let (processes, partitions) =
             (network.spec.processes.len(), network.spec.policy.partitions);
         let generation = network.generation;
@@ -52,7 +62,7 @@ pub(crate) fn network(change: ChangedRecord<'_>, _: &Context) -> Option<NoticeBo
         (Some(_), None) => (NoticeKind::NetworkDeleted, "deleted".to_owned()),
         (None, None) => return None,
     };
-    Some(NoticeBody { network: change.key.id::<Network>(), ..body(change, kind, text) })
+    Some(NoticeBody { network: Some(name), ..body(change, kind, text) })
 }
 
 pub(crate) fn session(change: ChangedRecord<'_>, _: &Context) -> Option<NoticeBody> {

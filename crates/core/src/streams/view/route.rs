@@ -10,7 +10,7 @@ use crate::{
         name::Name,
     },
     registry::{
-        set::{Set, former, workers::initial_count},
+        set::{Set, former},
         standbys::{Replicas, Standby},
         status::{OwnerState, PartitionStatus},
     },
@@ -42,7 +42,7 @@ named_enums! {
 pub struct Route {
     /// The partition.
     pub partition: PartitionId,
-    /// Its shards, in a shard set. That is its own number, unless an operator has merged partitions.
+    /// Its shards, in a shard set. That is its own number, unless a release up to 0.6.0 has merged partitions.
     pub shards: Vec<u32>,
     /// The number of shards in its set, or 0 in another network. A key's shard is its CRC-32 modulo this.
     pub shard_count: u32,
@@ -139,10 +139,13 @@ impl Route {
     fn set_shards(&mut self, source: &dyn Source, partition: &Partition, replicas: &Replicas) {
         let id = &self.partition;
         let (initial, shards) = match read(source, &id.network, Set::clone) {
-            Some(set) if set.is_named => return self.is_named = true,
+            Some(set) if set.is_named => {
+                self.is_named = true;
+                return;
+            }
             Some(set) => (Some(set.initial_count), vec![id.index()]),
             None => (
-                initial_count(&id.network, &partition.requires),
+                former::initial_count_of(id, partition),
                 former::shards(&partition.processes).collect(),
             ),
         };

@@ -20,6 +20,7 @@ use crate::{
     },
     streams::{
         event::{Change, Event},
+        place::Place,
         view::join::View,
     },
 };
@@ -135,12 +136,14 @@ pub(super) fn within(network: &Name) -> String {
 fn visit_named(change: &Change, visit: &mut dyn FnMut(&[u8])) {
     let Change { key, current, previous, .. } = change;
     if key.kind == Kind::Worker || key.kind.place().is_some() {
-        match split_at_last(&key.bytes, b'>') {
-            Some((from, to)) => {
-                visit(from.strip_suffix(b"-").unwrap_or(from));
-                visit(to);
-            }
-            None => visit(&key.bytes),
+        let ends = split_at_last(&key.bytes, b'>');
+        if let Some((from, to)) = ends {
+            visit(from.strip_suffix(b"-").unwrap_or(from));
+            visit(to);
+        }
+        // The name of a partition may contain an arrow too.
+        if ends.is_none() || key.kind.place() == Some(Place::Partition) {
+            visit(&key.bytes);
         }
     } else if key.kind == Kind::Link {
         key.bytes.split(|byte| *byte == b'/').for_each(&mut *visit);

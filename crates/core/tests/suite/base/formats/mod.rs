@@ -27,6 +27,7 @@ mod provisional;
 mod quota;
 mod replicas;
 mod reports;
+mod sets;
 mod throughput;
 
 use std::{collections::BTreeMap, fmt::Debug, fmt::Write as _, sync::Arc};
@@ -472,6 +473,7 @@ fn stored_bytes_stay_the_same() {
     actions::add(&mut golden);
     gate::add(&mut golden);
     protection::add(&mut golden);
+    sets::add(&mut golden);
     golden.add("event", &event());
     golden.add("summary", &summary());
     for setting @ SettingDefinition { name, min, max, since, .. } in SETTINGS {

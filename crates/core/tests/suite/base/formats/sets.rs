@@ -1,0 +1,34 @@
+//! Shard sets as records, and the ids of named partitions.
+
+use quorate_core::{
+    Command, Key, Record, Set, SetCommand, ShardSetOptions,
+    fixtures::{name, partition},
+    internal::policy::PolicyRecord,
+};
+
+use super::Golden;
+
+pub(super) fn add(golden: &mut Golden) {
+    let mut options = ShardSetOptions::default();
+    options.standbys = Some(1);
+    let commands = [
+        SetCommand::Create { name: name("s"), count: Some(300), options: options.clone() },
+        SetCommand::Create { name: name("s"), count: None, options },
+        SetCommand::Change { name: name("s"), add: vec!["a".into()], remove: vec!["7".into()] },
+        SetCommand::Delete(name("s")),
+        SetCommand::Convert(name("s")),
+    ];
+    golden.add("sets.commands", &commands.map(Command::Set));
+
+    let mut set = Set::default();
+    set.is_named = true;
+    set.initial_count = 2;
+    set.count = 8;
+    set.is_resized = true;
+    set.ownership.warm_up_ms = Some(5);
+    let mut policy = PolicyRecord::default();
+    policy.partition.must_release = true;
+    let records = [Record::Set(set.into()), Record::Policy(policy.into())];
+    golden.add("sets.records", &(Key::set(&name("s")), records));
+    golden.add("sets.ids", &["s/7", "s/07", "s/eu/größe"].map(partition));
+}
