@@ -380,7 +380,7 @@ impl RunArgs {
     pub(crate) fn store_dir(&self, run: &str) -> anyhow::Result<PathBuf> {
         let dir = match &self.store {
             Some(dir) => dir.clone(),
-            None => default_stores().join(run),
+            None => create_unique(&default_stores(), run)?,
         };
         std::fs::create_dir_all(&dir).with_context(|| format!("create {}", dir.display()))?;
         if dir.join("history.jsonl").exists() {
@@ -388,6 +388,21 @@ impl RunArgs {
         }
         visible_inside(&dir)
     }
+}
+
+/// Creates a directory with this name, or with a number after it if another run has the name.
+fn create_unique(parent: &Path, name: &str) -> anyhow::Result<PathBuf> {
+    std::fs::create_dir_all(parent).with_context(|| format!("create {}", parent.display()))?;
+    let mut dir = parent.join(name);
+    let mut number = 1;
+    while let Err(error) = std::fs::create_dir(&dir) {
+        if error.kind() != std::io::ErrorKind::AlreadyExists {
+            return Err(error).with_context(|| format!("create {}", dir.display()));
+        }
+        number += 1;
+        dir = parent.join(format!("{name}-{number}"));
+    }
+    Ok(dir)
 }
 
 /// `target/jepsen` when run from a build, else `./jepsen-store`.
@@ -477,6 +492,14 @@ mod tests {
         std::fs::write(directory.path().join("history.jsonl"), "").unwrap();
         let error = run.store_dir("x").unwrap_err().to_string();
         assert!(error.contains("earlier run"), "{error}");
+    }
+
+    #[test]
+    fn runs_with_one_name_get_separate_directories() {
+        let directory = tempfile::tempdir().unwrap();
+        let parent = directory.path().join("stores");
+        let created = [(); 3].map(|()| create_unique(&parent, "run").unwrap());
+        assert_eq!(created, ["run", "run-2", "run-3"].map(|name| parent.join(name)));
     }
 
     #[test]

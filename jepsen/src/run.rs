@@ -173,7 +173,7 @@ impl Run {
             None => args.workload.load(&registers, &bench),
         };
         let mut holders = None;
-        if let Some(address) = balancer::address().map(str::to_owned) {
+        if let Some(address) = balancer::address(Port::Client) {
             holders =
                 Some(Holders { binary: args.command()?, address, recorder: recorder.clone() });
         }
@@ -384,7 +384,11 @@ async fn make_nemesis(
         spare,
         volume: needs.volume,
         faketime: needs.faketime,
-        tuning: Tuning { raft: needs.raft, serves_etcd: args.workload.api() == Api::Etcd },
+        tuning: Tuning {
+            raft: needs.raft,
+            serves_etcd: args.workload.api() == Api::Etcd,
+            serves_http: args.program().is_some(),
+        },
     };
     namespace::build(&plan.hosts()).await.context("build the hosts")?;
     balancer::start(&hosts).await.context("start the load balancer")?;

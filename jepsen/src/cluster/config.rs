@@ -17,6 +17,8 @@ pub(crate) struct Tuning {
     pub(crate) raft: Option<Raft>,
     /// Whether etcd's API is on. Released binaries do not know that setting.
     pub(crate) serves_etcd: bool,
+    /// Whether the HTTP API is open to other hosts without TLS, which is safe in the run's own namespaces.
+    pub(crate) serves_http: bool,
 }
 
 /// When checkpoints are made, and how much of the log is kept behind them; in log entries.
@@ -73,9 +75,10 @@ fn render(member: MemberId, host: MemberId, data: &Path, tuning: Tuning, cluster
         format!("[raft]\ncheckpoint_entries = {checkpoint}\nkept_entries = {kept}\npurge_entries = {purge}\n")
     });
     let etcd = if tuning.serves_etcd { "etcd = true\n" } else { "" };
+    let http = if tuning.serves_http { "http_data = true\n" } else { "" };
     format!(
         "[node]\nid = {member}\ndata_dir = {data:?}\n\n\
-         [listen]\nclient = \"{}\"\npeer = \"{}\"\nmetrics = \"{}\"\n{etcd}\n\
+         [listen]\nclient = \"{}\"\npeer = \"{}\"\nmetrics = \"{}\"\n{http}{etcd}\n\
          [cluster]\nname = \"jepsen\"\n{cluster}\n\n{raft}",
         endpoint(host, Port::Client),
         endpoint(host, Port::Peer),
@@ -95,7 +98,7 @@ mod tests {
             MemberId(2),
             &nodes,
             Path::new("/data/2"),
-            Tuning { raft: None, serves_etcd: false },
+            Tuning { raft: None, serves_etcd: false, serves_http: false },
         );
         assert!(!text.contains("etcd") && !text.contains("[raft]"), "{text}");
         assert!(text.contains("[node]\nid = 2\ndata_dir = \"/data/2\"\n"), "{text}");
@@ -115,9 +118,9 @@ mod tests {
             host,
             &[MemberId(1), MemberId(2)],
             data,
-            Tuning { raft: Some(Raft::ALWAYS), serves_etcd: true },
+            Tuning { raft: Some(Raft::ALWAYS), serves_etcd: true, serves_http: true },
         );
-        assert!(text.contains("etcd = true\n\n[cluster]"), "{text}");
+        assert!(text.contains("http_data = true\netcd = true\n\n[cluster]"), "{text}");
         assert!(text.contains("id = 17\n") && text.contains("peer = \"10.99.0.3:7203\""), "{text}");
         assert!(text.contains("join = [\"10.99.0.1:7201\", \"10.99.0.2:7202\"]"), "{text}");
         assert!(text.contains("checkpoint_entries = 20\n"), "{text}");

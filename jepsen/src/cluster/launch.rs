@@ -76,14 +76,14 @@ impl Launch {
         command
     }
 
-    fn known_endpoints(&self) -> String {
-        balancer::address()
-            .map_or_else(|| endpoints(&self.coordinators, Port::Client), str::to_owned)
+    fn known_endpoints(&self, port: Port) -> String {
+        balancer::address(port).unwrap_or_else(|| endpoints(&self.coordinators, port))
     }
 
     fn facts(&self) -> Vec<(&'static str, String)> {
         vec![
-            ("endpoints", self.known_endpoints()),
+            ("endpoints", self.known_endpoints(Port::Client)),
+            ("http_endpoints", self.known_endpoints(Port::Metrics)),
             ("workers", endpoints(&self.hosts, Port::Service)),
             ("shared", self.shared.display().to_string()),
             ("log", self.log.display().to_string()),
@@ -104,7 +104,7 @@ impl Launch {
         command.envs(
             facts.iter().map(|(name, value)| (format!("JEPSEN_{}", name.to_uppercase()), value)),
         );
-        command.env("QUORATE_ENDPOINTS", self.known_endpoints());
+        command.env("QUORATE_ENDPOINTS", self.known_endpoints(Port::Client));
         let path = tool::search_path();
         if let Ok(path) =
             std::env::join_paths(self.tools.iter().cloned().chain(std::env::split_paths(&path)))

@@ -86,7 +86,7 @@ pub(crate) enum ProgramEvent {
     ClientEnded,
     /// The copies work, and the faults begin.
     Started,
-    /// A copy acted as the owner. `shard` is a partition or its number.
+    /// A copy acted as the owner. `shard` is a partition's id, or its name or number within its set.
     Act { shard: String, epoch: Epoch, at: Nanos },
     /// A scenario has met the write or the request that it aims at.
     Reached { scenario: Scenario },

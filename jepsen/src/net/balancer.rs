@@ -4,7 +4,7 @@
 //! coordinators that are frozen or have no quorum. Must not know what is sent.
 
 use std::{
-    sync::{Arc, OnceLock},
+    sync::atomic::{AtomicBool, Ordering},
     time::Duration,
 };
 
@@ -24,50 +24,56 @@ const CONNECT_WITHIN: Duration = Duration::from_millis(250);
 /// The pause after a connection could not be accepted.
 const BACK_OFF: Duration = Duration::from_millis(100);
 
-/// The balancer's address, if this run has one.
-static ADDRESS: OnceLock<String> = OnceLock::new();
+/// The ports that it forwards: those of gRPC and HTTP.
+pub(super) const PORTS: [Port; 2] = [Port::Client, Port::Metrics];
+
+/// Whether this run has a balancer.
+static IS_ENABLED: AtomicBool = AtomicBool::new(false);
 
 /// Gives this run a balancer. From now on, [`address`] returns it.
 pub(crate) fn enable() {
-    ADDRESS.get_or_init(|| format!("{}:{}", Host::Clients.address(), Port::Client as u16));
+    IS_ENABLED.store(true, Ordering::Relaxed);
 }
 
-/// Returns the only address that clients know, if this run has a balancer.
-pub(crate) fn address() -> Option<&'static str> {
-    ADDRESS.get().map(String::as_str)
+/// Returns the only address at which clients know this service, if this run has a balancer.
+pub(crate) fn address(port: Port) -> Option<String> {
+    let address = format!("{}:{}", Host::Clients.address(), port as u16);
+    IS_ENABLED.load(Ordering::Relaxed).then_some(address)
 }
 
 /// Returns where a client of this coordinator connects.
 pub(crate) fn entry(node: MemberId) -> String {
-    address().map_or_else(|| endpoint(node, Port::Client), str::to_owned)
+    address(Port::Client).unwrap_or_else(|| endpoint(node, Port::Client))
 }
 
 /// Serves until the harness ends, if this run has a balancer. The hosts must exist.
 pub(crate) async fn start(nodes: &[MemberId]) -> anyhow::Result<()> {
-    let Some(address) = address() else { return Ok(()) };
-    let listener =
-        TcpListener::bind(address).await.with_context(|| format!("listen at {address}"))?;
-    let nodes: Arc<[MemberId]> = nodes.into();
-    tokio::spawn(async move {
-        loop {
-            match listener.accept().await {
-                Ok((client, _)) => drop(tokio::spawn(forward(client, nodes.to_vec()))),
-                Err(error) => {
-                    eprintln!("the balancer cannot accept a connection: {error}");
-                    sleep(BACK_OFF).await;
-                }
-            }
-        }
-    });
+    for port in PORTS {
+        let Some(address) = address(port) else { continue };
+        let listener =
+            TcpListener::bind(&address).await.with_context(|| format!("listen at {address}"))?;
+        tokio::spawn(accept(listener, nodes.iter().map(|node| endpoint(*node, port)).collect()));
+    }
     Ok(())
 }
 
+async fn accept(listener: TcpListener, servers: Vec<String>) {
+    loop {
+        match listener.accept().await {
+            Ok((client, _)) => drop(tokio::spawn(forward(client, servers.clone()))),
+            Err(error) => {
+                eprintln!("the balancer cannot accept a connection: {error}");
+                sleep(BACK_OFF).await;
+            }
+        }
+    }
+}
+
 /// Ends when either side closes, or if no coordinator accepts. The client sees that as a closed connection.
-async fn forward(mut client: TcpStream, mut nodes: Vec<MemberId>) -> std::io::Result<()> {
-    nodes.shuffle(&mut rand::rng());
-    for node in nodes {
-        let dialed =
-            timeout(CONNECT_WITHIN, TcpStream::connect(endpoint(node, Port::Client))).await;
+async fn forward(mut client: TcpStream, mut servers: Vec<String>) -> std::io::Result<()> {
+    servers.shuffle(&mut rand::rng());
+    for server in servers {
+        let dialed = timeout(CONNECT_WITHIN, TcpStream::connect(server)).await;
         if let Ok(Ok(mut server)) = dialed {
             client.set_nodelay(true)?;
             server.set_nodelay(true)?;

@@ -42,7 +42,7 @@ pub(crate) enum Port {
     Client = 7100,
     /// For other coordinators.
     Peer = 7200,
-    /// For metrics.
+    /// For metrics and the HTTP API.
     Metrics = 7300,
     /// For HTTP requests to the service that embeds it.
     Service = 8080,

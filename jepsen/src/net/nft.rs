@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use anyhow::Context as _;
 use tokio::sync::Mutex;
 
-use super::{CutSet, NODES_MAX, Port, tool};
+use super::{CutSet, NODES_MAX, Port, balancer, tool};
 use crate::history::FaultId;
 
 /// Of a hundred packets so many can be lost: each has a set of its own.
@@ -61,7 +61,7 @@ pub(crate) struct Filter {
     pub(crate) connections: CutSet,
     /// Only SYN packets to that port. Established connections keep working.
     pub(crate) new_connections: CutSet,
-    /// Packets to or from the load balancer's port. Other clients on its host are not affected.
+    /// Packets to or from the load balancer's ports. Other clients on its host are not affected.
     pub(crate) balancer: CutSet,
 }
 
@@ -112,11 +112,10 @@ fn table() -> String {
         rules.push_str(&rule(name.to_owned(), format!("{to_peer}{flags}")));
     }
     sets.push_str(&set("balancer".to_owned()));
-    for field in ["dport", "sport"] {
-        rules.push_str(&rule(
-            "balancer".to_owned(),
-            format!(" tcp {field} {}", Port::Client as u16),
-        ));
+    for port in balancer::PORTS {
+        for field in ["dport", "sport"] {
+            rules.push_str(&rule("balancer".to_owned(), format!(" tcp {field} {}", port as u16)));
+        }
     }
     sets.push_str(&set("mtu".to_owned()));
     rules.push_str(&rule("mtu".to_owned(), format!(" meta length > {MTU_BYTES}")));

@@ -45,8 +45,9 @@ pub(super) fn log(
     let (mut line, mut number) = (Vec::new(), 0);
     loop {
         let is_last = stop.is_cancelled();
-        file.read_until(b'\n', &mut line)?;
-        if line.ends_with(b"\n") {
+        let has_grown = file.read_until(b'\n', &mut line)? > 0;
+        // The last line needs no line break. One that still grows is being written.
+        if line.ends_with(b"\n") || (is_last && !has_grown && !line.is_empty()) {
             number += 1;
             let text = line.trim_ascii();
             if !text.is_empty() {
@@ -65,8 +66,7 @@ pub(super) fn log(
         );
         let length = file.get_ref().get_ref().metadata()?.len();
         ensure!(length >= LOG_BYTES_MAX - file.limit(), "it was truncated; open it for appending");
-        if is_last {
-            ensure!(number > 0 || line.is_empty(), "it has no line break");
+        if is_last && line.is_empty() {
             return Ok(());
         }
         std::thread::sleep(LOG_POLL_INTERVAL);
@@ -140,8 +140,44 @@ fn shard(
     let not_served = match status.filter(|it| it.state != OwnerState::Serving) {
         Some(status) if status.error.is_empty() => Some("it is loading".to_owned()),
         Some(status) => Some(status.error.clone()),
-        None => (partition.state == PartitionState::Releasing)
+        None => matches!(partition.state, PartitionState::Releasing | PartitionState::Deleted)
             .then(|| "it is being released".to_owned()),
     };
     Shard { holder, not_served }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const INVOKE: &str = r#"{"type":"invoke","id":1,"f":"read","key":"k"}"#;
+
+    /// Returns the number of events that a finished log adds to the history.
+    fn events_of(text: &str) -> anyhow::Result<usize> {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("program.jsonl");
+        std::fs::write(&path, text).unwrap();
+        let recorder = Recorder::create(&directory.path().join("history.jsonl")).unwrap();
+        let stop = CancellationToken::new();
+        stop.cancel();
+
+        log(&path, &recorder, &stop)?;
+        Ok(recorder.lines().len())
+    }
+
+    #[test]
+    fn a_last_line_without_a_line_break_is_read() {
+        assert_eq!(events_of("").unwrap(), 0);
+        assert_eq!(events_of(INVOKE).unwrap(), 1);
+        for end in ["", "\n", "\r\n", "\n "] {
+            let text = format!("{INVOKE}\n{}{end}", r#"{"type":"ok","id":1,"value":5}"#);
+            assert_eq!(events_of(&text).unwrap(), 2, "{end:?}");
+        }
+    }
+
+    #[test]
+    fn a_last_line_that_is_cut_off_is_an_error() {
+        let error = events_of(&format!("{INVOKE}\n{}", &INVOKE[..20])).unwrap_err().to_string();
+        assert!(error.starts_with("line 2: "), "{error}");
+    }
 }

@@ -138,8 +138,8 @@ impl Bench {
 
     /// The client library, with all coordinators or their load balancer.
     pub(crate) fn library(&self) -> Result<quorate_client::Client, quorate_client::Error> {
-        let endpoints = match balancer::address() {
-            Some(address) => vec![address.to_owned()],
+        let endpoints = match balancer::address(Port::Client) {
+            Some(address) => vec![address],
             None => self.nodes.iter().map(|node| dns::address(*node, Port::Client)).collect(),
         };
         let config = ClientConfig::new(endpoints).with_first(FirstEndpoint::Random);

@@ -138,6 +138,8 @@ pub enum InternalMutation {
     KeepsStaleState,
     /// The leader and one follower confirm a read although they are no quorum. A schedule of the test kit plants this.
     PairConfirmsRead,
+    /// A name that is added again is free before the owner of the removed partition has released it. The test of heartbeats plants this.
+    ReturnsBeforeRelease,
 }
 
 impl InternalMutation {

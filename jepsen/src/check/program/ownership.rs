@@ -134,8 +134,10 @@ fn check_acts(service: &Service) -> Vec<Finding> {
         );
     }
 
-    let granted: BTreeSet<_> =
-        service.grants().flat_map(|it| it.names().map(|name| (it.holder.epoch, name))).collect();
+    let granted: BTreeSet<_> = service
+        .grants()
+        .flat_map(|it| service.names_of(it).map(|name| (it.holder.epoch, name)))
+        .collect();
     // An interrupted run can end before the registry has reported a grant.
     for (epoch, shards) in service.acts.iter().filter(|_| service.recovered.is_some()) {
         for (shard, acts) in shards.iter().filter(|(it, _)| !granted.contains(&(*epoch, it))) {

@@ -85,14 +85,6 @@ pub(crate) struct Outage {
     pub(crate) until: Point,
 }
 
-impl Grant {
-    /// How a program may name the shard: as a partition, or by its number.
-    pub(super) fn names(&self) -> impl Iterator<Item = &str> {
-        let number = self.partition.rsplit_once('/').map(|(_, number)| number);
-        [&*self.partition].into_iter().chain(number)
-    }
-}
-
 impl Service {
     pub(crate) fn has_shards(&self) -> bool {
         !self.grants.is_empty() || !self.shards.is_empty()
@@ -259,8 +251,16 @@ impl Service {
         }
     }
 
+    /// Returns what a program may call the shard in its log: the partition's id, or its name or number within the set.
+    pub(super) fn names_of<'a>(&self, grant: &'a Grant) -> impl Iterator<Item = &'a str> + use<'a> {
+        let name = grant.partition.split_once('/').map(|(_, name)| name);
+        // A name can have a slash, and so be the id of another partition.
+        let name = name.filter(|name| !self.successions.contains_key(*name));
+        [&*grant.partition].into_iter().chain(name)
+    }
+
     fn logs_of(&self, grant: &Grant) -> impl Iterator<Item = &Vec<Act>> {
-        grant.names().filter_map(|name| self.acts.get(&grant.holder.epoch)?.get(name))
+        self.names_of(grant).filter_map(|name| self.acts.get(&grant.holder.epoch)?.get(name))
     }
 
     fn is_stalled(&self, host: Option<MemberId>) -> bool {
@@ -321,7 +321,8 @@ impl Service {
     }
 
     fn measure(&mut self, id: &str, point: Point) {
-        if self.server(id).is_some_and(|it| self.moving.get(id) != Some(&it.epoch)) {
+        let has_arrived = self.server(id).is_some_and(|it| self.moving.get(id) != Some(&it.epoch));
+        if has_arrived || !self.exists(id) {
             self.moving.remove(id);
         }
         let is_excused = self.blackout.is_some() || self.is_moving(id);

@@ -56,11 +56,15 @@ impl Run {
     }
 
     fn grant(self, host: u64, epoch: &str) -> Self {
+        self.grant_of("test/7", host, epoch)
+    }
+
+    fn grant_of(self, partition: &str, host: u64, epoch: &str) -> Self {
         let (worker, epoch) = (format!("w{host}"), Epoch::parse(epoch).unwrap());
         let holder =
             Some(Holder { session: worker.clone(), worker, epoch, host: Some(MemberId(host)) });
         self.event(ProgramEvent::Registry {
-            partition: "test/7".to_owned(),
+            partition: partition.to_owned(),
             now: Some(Shard { holder, not_served: None }),
         })
     }
@@ -223,6 +227,28 @@ fn the_list_checker_agrees_with_a_search_over_all_orders() {
         verdicts[usize::from(findings.is_empty())] += 1;
     }
     assert!(verdicts.iter().all(|count| *count > 300), "{verdicts:?}");
+}
+
+#[test]
+fn an_act_names_its_partition_by_id_or_by_any_name() {
+    for (id, name) in [("test/eu/größe", json!("eu/größe")), ("test/42", json!(42))] {
+        for shard in [json!(id), name] {
+            let act = |at_ms| json!({"type": "act", "shard": shard, "token": 5, "at_ms": at_ms});
+            let owned = || Run::new().grant_of(id, 4, "0.5").log(&act(2_500));
+            assert_eq!(owned().findings(), [], "{shard}");
+            let stale = owned().grant_of(id, 5, "0.9").log(&act(4_500));
+            stale.finds(Verdict::Invalid, &format!("acted for {id} after"), 2);
+        }
+    }
+}
+
+#[test]
+fn an_act_for_one_partition_does_not_count_for_another_with_a_similar_name() {
+    for (other, shard) in [("test/a/b", "b"), ("test/test/b", "test/b")] {
+        let run = Run::new().grant_of("test/b", 4, "0.5").grant_of(other, 4, "0.5");
+        let act = json!({"type": "act", "shard": shard, "token": 5, "at_ms": 4_500});
+        assert_eq!(run.grant_of(other, 5, "0.9").log(&act).findings(), [], "{other}");
+    }
 }
 
 #[test]

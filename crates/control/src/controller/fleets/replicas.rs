@@ -4,14 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
     Command, Event, Name, Partition, PartitionId, PartitionState, RecordValue as _, Replicas,
-    State, WorkerState,
-    dataflow::definition::{NetworkOptions, OwnershipOptions},
-    fixtures::{chain, name},
+    SessionId, SetCommand, ShardSetOptions, State, WorkerState,
+    dataflow::definition::OwnershipOptions,
+    fixtures::name,
     internal::{
-        define_network,
         policy::{self, PolicyCommand, is_stopping},
         replicas::{of_partition, promotable, standbys_of},
-        shard_set::{RESIZABLE_LABEL, former::process_id, shard_set_label},
+        shard_set::{RESIZABLE_LABEL, SHARDS_MAX, ShardSet, WorkerOptions},
         status::Report,
     },
     registry::plan::Basis,
@@ -21,12 +20,7 @@ use quorate_plan::{
     internal::{describe_holds, plan_without, risks},
 };
 
-use super::{
-    Random, ZONES,
-    agent::{Agent, agent},
-    for_each_seed,
-    world::World,
-};
+use super::{Random, ZONES, agent::Agent, for_each_seed, world::World};
 
 /// Checks one event. `before` is the state before it.
 pub(super) fn check_event(world: &World, before: &State, command: &Command, event: &Event) {
@@ -151,34 +145,30 @@ fn check_request(world: &World, id: &PartitionId, partition: &Partition) {
     }
 }
 
+/// Returns a worker of the set `s`, with the labels of the library.
 pub(super) fn copy(number: usize, count: u32) -> Agent {
-    let mut copy = agent(ZONES[number % 3]);
-    (copy.follows_ms, copy.loads_ms, copy.reports_death) = (Some(5_000), Some(0), true);
-    copy.labels.insert(shard_set_label(&name("s")), count.to_string());
-    copy.labels.insert(RESIZABLE_LABEL.0.into(), RESIZABLE_LABEL.1.into());
-    copy
-}
-
-/// Returns the command that creates the shard set `s`.
-fn define_set(world: &mut World, count: u32, standbys: u32) -> Command {
-    let (mut command, mut options) = (chain("s", count), NetworkOptions::default());
-    command.spec.connections.clear();
-    for (number, process) in (0..).zip(&mut command.spec.processes) {
-        (process.id, process.requires) =
-            (process_id(number), [(shard_set_label(&name("s")), count.to_string())].into());
+    let zone = Some(ZONES[number % 3].to_owned());
+    let options = WorkerOptions { zone, is_resizable: true, ..WorkerOptions::default() };
+    let set = ShardSet::new("s", count).unwrap();
+    Agent {
+        labels: set.registration("127.0.0.1:1", &options, SessionId::default()).unwrap().labels,
+        follows_ms: Some(5_000),
+        loads_ms: Some(0),
+        reports_death: true,
+        ..Agent::default()
     }
-    command.basis = world.state.get(&quorate_core::Key::network(&name("s"))).map(|it| it.modified);
-    (command.assignment, options.ownership.standbys) = ((0..count).collect(), standbys);
-    world.oracle.options.insert(name("s"), options.ownership.clone());
-    define_network(command, None, options)
 }
 
+/// Returns a cluster that serves the shard set `s`.
 pub(super) fn set(copies: usize, count: u32, standbys: u32) -> World {
     let mut world = World::new();
     world.checks_copies = true;
     (0..copies).for_each(|it| world.add(&format!("w{it}"), copy(it, count)));
-    let command = define_set(&mut world, count, standbys);
-    world.apply(command);
+
+    world.oracle.options.entry(name("s")).or_default().standbys = standbys;
+    let mut options = ShardSetOptions::default();
+    options.standbys = Some(standbys);
+    world.apply(Command::Set(SetCommand::Create { name: name("s"), count: Some(count), options }));
     world.run(30_000);
     world
 }
@@ -409,7 +399,7 @@ fn a_resize_is_refused_with_its_reason_and_waits_for_a_shard_that_cannot_be_save
     let refusal = |world: &mut World, count| {
         world.policy(PolicyCommand::Resize(name("s"), count)).unwrap_err().message
     };
-    for count in [0, 2, 6, 8_192] {
+    for count in [0, 2, 6, 4 * SHARDS_MAX] {
         assert!(refusal(&mut world, count).contains("a multiple of the present 4"));
     }
     old.labels.remove(RESIZABLE_LABEL.0);
@@ -426,8 +416,6 @@ fn a_resize_is_refused_with_its_reason_and_waits_for_a_shard_that_cannot_be_save
     let unsplit = world.state.all::<Replicas>().filter(|(_, it)| it.splits_into.is_some());
     assert_eq!(unsplit.map(|(id, _)| id).collect::<Vec<_>>(), kept);
     assert!(refusal(&mut world, 16).contains("still growing"));
-    let former = define_set(&mut world, 4, 0);
-    assert!(world.try_apply(former.into()).unwrap_err().message.contains("was resized"));
     world.agent("w0").cannot_save = false;
     let child = kept[0].sibling(kept[0].index() + 4);
     world.policy(PolicyCommand::Resume(kept)).unwrap();

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use super::{ownership, resize};
+use super::{ownership, policy::Ending, resize};
 use crate::{
     base::{
         key::{Key, KeyRange, Kind, PartitionId},
@@ -18,6 +18,7 @@ use crate::{
     },
     store::{
         apply::draft::Draft,
+        mutation::InternalMutation,
         record::{Partition, PartitionState, Record, Worker},
         rejection::{Reason, Rejection},
         reply::Reply,
@@ -148,6 +149,9 @@ pub(crate) fn add_shards(draft: &mut Draft<'_>, set: &Name, numbers: impl Iterat
 /// Adds a partition. If it is still a tombstone, it has its former owner until that has released it.
 fn add(draft: &mut Draft<'_>, id: &PartitionId, fresh: &Arc<Partition>) {
     let key = Key::partition(id);
+    if InternalMutation::ReturnsBeforeRelease.is_planted() {
+        ownership::relinquish(draft, &key, Ending::Released);
+    }
     let Some(tombstone) = ownership::partition(draft, &key) else {
         return draft.put(&key, Record::Partition(Arc::clone(fresh)));
     };
