@@ -108,10 +108,10 @@ pub mod shard_set {
         base::level::WITH_SETS,
         dataflow::apply::former_set::create,
         registry::{
-            apply::set::check_no_remnant,
+            apply::set::{check_no_remnant, require_named, size_after},
             set::{
-                SHARDS, SHARDS_MAX, ShardSet, definition_key, former, has_options, lineage, names,
-                options_of, refuse_as_network,
+                Members, SHARDS, SHARDS_MAX, ShardSet, definition_key, former, has_options,
+                lineage, names, options_of, refuse_as_network,
                 workers::{
                     RESIZABLE_LABEL, SETS_LABEL, WorkerOptions, initial_count, is_resizable,
                     knows_sets, set_of, shard_set_label, worker_name,

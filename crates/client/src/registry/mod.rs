@@ -8,6 +8,7 @@ pub mod ownership;
 pub mod plan;
 pub mod policies;
 pub mod reshape;
+mod shard_names;
 pub mod shard_sets;
 pub(crate) mod standbys;
 pub mod workers;

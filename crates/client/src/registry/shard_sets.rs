@@ -1,12 +1,15 @@
 //! Shard sets as objects: creating, inspecting, changing and deleting them.
 
+use futures::{TryFutureExt as _, future::BoxFuture};
 use quorate_core::Name;
 pub use quorate_core::ShardSetOptions;
 use quorate_proto::{ConvertError, convert, v1};
 
+pub use super::shard_names::{AddShards, ChangedShards, RemoveShards, SyncShards};
 use crate::{
-    call::{Call, Carried, Operation, Read, Write, rpc},
+    call::{Call, Carried, Operation, Read, Response, Write, rpc},
     client::Client,
+    error::Error,
 };
 
 /// A shard set, with its shards counted by their state.
@@ -17,8 +20,10 @@ pub struct ShardSetSummary {
     pub name: Name,
     /// The number of shards.
     pub count: u32,
-    /// The number of shards that it was created with.
+    /// The number of shards that it was created with. 0 for a named set.
     pub initial_count: u32,
+    /// Whether its shards are added and removed by name.
+    pub is_named: bool,
     /// The options that are on.
     pub options: ShardSetOptions,
     /// The number of its workers that have a session.
@@ -48,8 +53,8 @@ pub struct ChangedShardSet {
 }
 
 impl Client {
-    /// Creates a set of `count` shards, 1 to 4,096, unless it exists. Fails with `ALREADY_EXISTS` if it exists with an unrelated
-    /// count, or with other values of the options that are given. Fails with `PRECONDITION_FAILED` while a worker still holds a
+    /// Creates a set of `count` shards, 1 to 100,000, unless it exists. Fails with `ALREADY_EXISTS` if it is named, or has an unrelated
+    /// count or other values of the options that are given. Fails with `PRECONDITION_FAILED` while a worker still holds a
     /// shard of a deleted set with this name and another count.
     pub fn create_shard_set(
         &self,
@@ -57,12 +62,22 @@ impl Client {
         count: u32,
         options: ShardSetOptions,
     ) -> Call<CreateShardSet> {
-        Call::new(self, CreateShardSet { name: name.clone(), count, options })
+        Call::new(self, CreateShardSet { name: name.clone(), count: Some(count), options })
+    }
+
+    /// Creates an empty set whose shards are [added by name](Client::add_shards), unless it exists. Fails like
+    /// [`Client::create_shard_set`], and with `LEVEL_TOO_LOW` until all coordinators have version 0.7.0.
+    pub fn create_named_shard_set(
+        &self,
+        name: &Name,
+        options: ShardSetOptions,
+    ) -> Call<CreateShardSet> {
+        Call::new(self, CreateShardSet { name: name.clone(), count: None, options })
     }
 
     /// Returns one shard set. Fails with `NotFound` if it does not exist. [`Client::list_routes`] has its owners.
     pub fn get_shard_set(&self, name: &Name) -> Call<GetShardSet> {
-        Call::new(self, GetShardSet { name: name.clone() })
+        Call::new(self, GetShardSet { name: name.clone(), without_states: false })
     }
 
     /// Returns the shard sets that the caller may read, sorted by name.
@@ -87,6 +102,14 @@ impl Client {
     }
 }
 
+impl Call<GetShardSet> {
+    /// Does not count the shards by their state, so that the cost does not grow with the set. Those counts may then be 0.
+    pub fn without_states(mut self) -> Self {
+        self.operation.without_states = true;
+        self
+    }
+}
+
 impl Call<ResizeShardSet> {
     /// Only checks the resize, and returns the set as it would be when the resize begins.
     pub fn dry_run(mut self) -> Self {
@@ -107,7 +130,8 @@ impl Call<DeleteShardSet> {
 #[derive(Debug, Clone)]
 pub struct CreateShardSet {
     name: Name,
-    count: u32,
+    /// `None` for a named set.
+    count: Option<u32>,
     options: ShardSetOptions,
 }
 
@@ -120,10 +144,22 @@ impl Operation for CreateShardSet {
     fn request(&self, carried: Carried) -> Self::Request {
         v1::CreateShardSetRequest {
             name: self.name.to_string(),
-            count: self.count,
+            count: self.count.unwrap_or(0),
+            named: self.count.is_none(),
             options: Some((&self.options).into()),
             context: carried.context,
         }
+    }
+
+    fn run_call(call: Call<Self>) -> BoxFuture<'static, Result<Response<Self::Output>, Error>> {
+        let is_named = call.operation.count.is_none();
+        // A coordinator of 0.6.0 drops the field `named`, and refuses the count.
+        Box::pin(call.run().map_err(move |error| match error.field() {
+            "count" if is_named => Error::level_too_low(
+                "named shard sets need version 0.7.0 or later: upgrade the coordinators".to_owned(),
+            ),
+            _ => error,
+        }))
     }
 
     fn read(&self, answer: Self::Answer) -> Result<Self::Output, ConvertError> {
@@ -135,6 +171,7 @@ impl Operation for CreateShardSet {
 #[derive(Debug, Clone)]
 pub struct GetShardSet {
     name: Name,
+    without_states: bool,
 }
 
 impl Read for GetShardSet {}
@@ -144,7 +181,11 @@ impl Operation for GetShardSet {
     rpc!(Read, partition_service_client::PartitionServiceClient.get_shard_set(GetShardSetRequest) -> GetShardSetResponse);
 
     fn request(&self, carried: Carried) -> Self::Request {
-        v1::GetShardSetRequest { name: self.name.to_string(), read: Some(carried.read.into()) }
+        v1::GetShardSetRequest {
+            name: self.name.to_string(),
+            without_states: self.without_states,
+            read: Some(carried.read.into()),
+        }
     }
 
     fn read(&self, answer: Self::Answer) -> Result<Self::Output, ConvertError> {
@@ -261,6 +302,7 @@ fn summary(message: v1::ShardSet) -> Result<ShardSetSummary, ConvertError> {
         name: convert::name(&message.name, "shard_set.name")?,
         count: message.count,
         initial_count: message.initial_count,
+        is_named: message.named,
         options: message.options.unwrap_or_default().into(),
         workers: message.workers,
         serving: message.serving,

@@ -141,6 +141,7 @@ impl Command {
             Self::Set(
                 SetCommand::Create { name, .. }
                 | SetCommand::Change { name, .. }
+                | SetCommand::Sync { name, .. }
                 | SetCommand::Delete(name),
             ) => one(Admin, Key::network(name)),
             Self::ScaleProcesses(command) => one(Admin, Key::network(&command.network)),

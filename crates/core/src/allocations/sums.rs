@@ -17,7 +17,7 @@ use crate::{
         resources::Resources,
     },
     connections::link::LinkIndex,
-    registry::unsettled::Unsettled,
+    registry::{set::Members, unsettled::Unsettled},
     store::{
         record::{Network, Partition, PartitionState, Record},
         state::State,
@@ -143,8 +143,8 @@ pub(crate) struct Usage {
     workers: imbl::OrdMap<Name, Arc<Sums>>,
     /// The allocations of each partition that has any.
     partitions: imbl::OrdMap<PartitionId, imbl::OrdSet<AllocationId>>,
-    /// The number of partitions of each set and network that has any, without tombstones.
-    sizes: imbl::OrdMap<Name, u32>,
+    /// The number and the digest of the partitions of each set and network that has any, without tombstones.
+    sizes: imbl::OrdMap<Name, (u32, Members)>,
     /// The number of pools.
     count: usize,
     /// The networks that name each pool, for pools that any network names.
@@ -191,7 +191,8 @@ impl Usage {
             return;
         }
         let Some(id) = key.as_partition() else { return };
-        let size = self.sizes.entry(id.network.clone()).or_default();
+        let (size, members) = self.sizes.entry(id.network.clone()).or_default();
+        members.toggle(&id);
         *size = if is_added { *size + 1 } else { size.saturating_sub(1) };
         if *size == 0 {
             self.sizes.remove(&id.network);
@@ -281,7 +282,13 @@ impl State {
     /// Counts the partitions of a set or network, without tombstones.
     #[must_use]
     pub fn partitions_in(&self, network: &Name) -> u32 {
-        self.in_use.sizes.get(network).copied().unwrap_or(0)
+        self.in_use.sizes.get(network).map_or(0, |(size, _)| *size)
+    }
+
+    /// Returns the digest of the partitions of a set, without tombstones.
+    #[must_use]
+    pub fn members_of(&self, set: &Name) -> Members {
+        self.in_use.sizes.get(set).map(|(_, members)| *members).unwrap_or_default()
     }
 
     /// Returns a pool's usage, or `None` if it has no allocations.

@@ -48,6 +48,7 @@ pub fn record_value(key: &Key, record: &Record) -> Value {
             "named": set.is_named,
             "count": (!set.is_named).then_some(set.count),
             "initial_count": (!set.is_named).then_some(set.initial_count),
+            "resized": set.is_resized,
             "options": set.ownership,
         }),
         TypedRecord::Described(_, described) => {

@@ -26,6 +26,8 @@ pub(crate) fn route(route: &Route) -> Value {
         "shards": route.shards,
         "shard_count": route.shard_count,
         "initial_shard_count": route.initial_shard_count,
+        "named": route.is_named,
+        "name": route.is_named.then(|| route.partition.name()),
     })
 }
 

@@ -342,7 +342,7 @@ fn partition_message(id: &PartitionId, partition: &Partition) -> v1::Partition {
     let owner = partition.owner.as_ref();
     v1::Partition {
         network: id.network.as_str().to_owned(),
-        index: id.index(),
+        index: id.number().unwrap_or(0),
         processes: partition.processes.iter().map(placed_message).collect(),
         demand: Some((&partition.demand).into()),
         load_ppm: partition.load_ppm,
@@ -360,7 +360,7 @@ fn read_partition(key: &Key, message: v1::Partition) -> Result<Partition, Conver
     let id = key
         .as_partition()
         .ok_or_else(|| ConvertError::new("", "the key is not a partition id such as net/0"))?;
-    if (message.network.as_str(), message.index) != (id.network.as_str(), id.index()) {
+    if message.network != id.network.as_str() || message.index != id.number().unwrap_or(0) {
         return Err(ConvertError::new("network", format!("does not match the key {id}")));
     }
     let state = decode_enum(message.state, PartitionState::from_number).within("state")?;

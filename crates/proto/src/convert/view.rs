@@ -33,6 +33,8 @@ impl From<&Route> for v1::Route {
             shards: route.shards.clone(),
             shard_count: route.shard_count,
             initial_shard_count: route.initial_shard_count,
+            named: route.is_named,
+            name: if route.is_named { route.partition.name().into() } else { String::new() },
         }
     }
 }
@@ -56,6 +58,7 @@ impl TryFrom<v1::Route> for Route {
         route.shards = message.shards;
         route.shard_count = message.shard_count;
         route.initial_shard_count = message.initial_shard_count;
+        route.is_named = message.named;
         Ok(route)
     }
 }

@@ -110,8 +110,9 @@ pub fn required_epoch(epoch: Option<v1::Epoch>, field: &str) -> Result<Epoch, Co
 /// # Errors
 /// [`ConvertError`] if `text` is not a valid partition id.
 pub fn partition_id(text: &str, field: &str) -> Result<PartitionId, ConvertError> {
-    PartitionId::parse(text)
-        .ok_or_else(|| ConvertError::new(field, "must be a partition id such as net/0"))
+    PartitionId::parse(text).ok_or_else(|| {
+        ConvertError::new(field, "must be a partition id such as carts/7 or ingest/acme")
+    })
 }
 
 impl From<Guard> for v1::Guard {

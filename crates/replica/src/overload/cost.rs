@@ -87,9 +87,9 @@ impl Weight {
                 .sum(),
             Command::Set(SetCommand::Create { count: Some(count), .. })
             | Command::Policy(PolicyCommand::Resize(_, count)) => u64::from(*count) * CHANGE,
-            Command::Set(SetCommand::Change { add, remove, .. }) => {
-                (add.len() + remove.len()) as u64 * CHANGE
-            }
+            Command::Set(
+                SetCommand::Change { add, remove, .. } | SetCommand::Sync { add, remove, .. },
+            ) => (add.len() + remove.len()) as u64 * CHANGE,
             Command::Set(SetCommand::Delete(name)) => u64::from(state.partitions_in(name)) * CHANGE,
             _ => bytes * DESCRIBED_BYTE,
         };

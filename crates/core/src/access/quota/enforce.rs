@@ -250,7 +250,9 @@ fn is_subject_to_quotas(command: &Command) -> bool {
         | Command::Expiry(ExpiryCommand::Write(..) | ExpiryCommand::Update(..))
         | Command::SetAccess(_) => true,
         Command::Policy(PolicyCommand::Resize(..) | PolicyCommand::Configure(..)) => true,
-        Command::Set(SetCommand::Create { .. } | SetCommand::Change { .. }) => true,
+        Command::Set(
+            SetCommand::Create { .. } | SetCommand::Change { .. } | SetCommand::Sync { .. },
+        ) => true,
         Command::DeleteNetwork { .. }
         | Command::Set(SetCommand::Delete(_) | SetCommand::Convert(_))
         | Command::CloseSession { .. }

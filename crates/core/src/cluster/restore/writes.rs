@@ -109,7 +109,7 @@ impl State {
             | Command::Set(SetCommand::Convert(_)) => false,
             Command::ReshapeNetwork(_) if &*event.origin.label == SCALER => false,
             // The names of a set are stored only in its partitions.
-            Command::Set(SetCommand::Change { .. }) => true,
+            Command::Set(SetCommand::Change { .. } | SetCommand::Sync { .. }) => true,
             _ => event.changes.iter().any(changes_data),
         };
         if self.level >= WITH_LAST_WRITE && is_write {

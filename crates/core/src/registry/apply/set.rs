@@ -12,7 +12,7 @@ use crate::{
         options::OwnershipOptions,
         policy::{BreakerOf, DeletedSet, LostPools},
         set::{
-            SHARDS_MAX, Set, ShardSet, ShardSetOptions, former, new_partition,
+            Members, SHARDS_MAX, Set, ShardSet, ShardSetOptions, former, new_partition,
             workers::{counting_shards, set_of},
         },
     },
@@ -99,12 +99,7 @@ pub(crate) fn change(
     removed: &[String],
 ) -> Result<Reply, Rejection> {
     let state = draft.state();
-    if !ShardSet::find(state, name)?.is_named {
-        let message = format!(
-            "shard set {name} is hashed, so its shards cannot be added or removed by name; see `quorate shards resize --help`"
-        );
-        return Err(Rejection::new(Reason::PreconditionFailed, message));
-    }
+    require_named(state, name)?;
     let (mut added, mut removed) = (ids(name, "add", added)?, ids(name, "remove", removed)?);
     if let Some(both) = added.intersection(&removed).next() {
         return Err(Rejection::invalid("remove", format!("must not have {both}, which is added")));
@@ -115,10 +110,7 @@ pub(crate) fn change(
     };
     added.retain(|id| !is_live(id));
     removed.retain(is_live);
-    let size = u64::from(state.partitions_in(name)) + added.len() as u64 - removed.len() as u64;
-    if size > SHARDS_MAX.into() {
-        return Err(Rejection::limit("names", "partitions of a set", size, SHARDS_MAX.into()));
-    }
+    size_after(state, name, added.len(), removed.len())?;
 
     for id in &removed {
         ownership::remove(draft, id);
@@ -128,6 +120,44 @@ pub(crate) fn change(
         add(draft, id, &fresh);
     }
     Ok(Reply::Changed { changed: u32::try_from(added.len() + removed.len()).unwrap_or(u32::MAX) })
+}
+
+/// Checks that `name` is a named set.
+///
+/// # Errors
+/// Fails like [`ShardSet::find`], and with `PreconditionFailed` for a hashed set.
+pub fn require_named(state: &State, name: &Name) -> Result<(), Rejection> {
+    if ShardSet::find(state, name)?.is_named {
+        return Ok(());
+    }
+    let message = format!(
+        "shard set {name} is hashed, so its shards cannot be added or removed by name; see `quorate shards resize --help`"
+    );
+    Err(Rejection { field: "name".into(), ..Rejection::new(Reason::PreconditionFailed, message) })
+}
+
+/// Returns the size of a set after this many absent names are added, and this many present ones are removed.
+///
+/// # Errors
+/// Fails with `LimitExceeded` if that is more than [`SHARDS_MAX`].
+pub fn size_after(
+    state: &State,
+    name: &Name,
+    added: usize,
+    removed: usize,
+) -> Result<u32, Rejection> {
+    let size = u64::from(state.partitions_in(name)) + added as u64 - removed as u64;
+    let allowed = u32::try_from(size).ok().filter(|size| *size <= SHARDS_MAX);
+    allowed.ok_or_else(|| Rejection::limit("names", "partitions of a set", size, SHARDS_MAX.into()))
+}
+
+/// Checks that a set has the partitions that a list was compared with.
+pub(crate) fn check_basis(state: &State, name: &Name, basis: Members) -> Result<(), Rejection> {
+    if state.members_of(name) == basis {
+        return Ok(());
+    }
+    let message = format!("shard set {name} has changed since it was compared with the list");
+    Err(Rejection::new(Reason::StalePlan, message))
 }
 
 fn ids(set: &Name, field: &str, names: &[String]) -> Result<BTreeSet<PartitionId>, Rejection> {

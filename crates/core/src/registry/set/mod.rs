@@ -83,6 +83,29 @@ pub enum SetCommand {
     Delete(Name),
     /// Stores a set that is still a network as a record, if that is [due](former::is_conversion_due).
     Convert(Name),
+    /// Like `Change`, as a step towards a whole list. It is rejected as a stale plan if the set has other partitions than it was
+    /// compared with. Otherwise two lists that each keep half of a set could empty it.
+    Sync {
+        /// The set.
+        name: Name,
+        /// The names of the partitions to add.
+        add: Vec<String>,
+        /// The names of the partitions to remove.
+        remove: Vec<String>,
+        /// The partitions that the set must have.
+        basis: Members,
+    },
+}
+
+/// A digest of the ids of a set's partitions, which does not depend on the order in which they were added.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Members(u64);
+
+impl Members {
+    /// Adds an id that is absent, or removes one that is present.
+    pub fn toggle(&mut self, id: &PartitionId) {
+        self.0 ^= crate::digest(id);
+    }
 }
 
 /// A shard set's name and how it is divided, whichever way it is stored.

@@ -347,6 +347,10 @@ fn run_set(draft: &mut Draft<'_>, command: &SetCommand) -> Result<Reply, Rejecti
     match command {
         SetCommand::Create { name, count, options } => set::create(draft, name, *count, options),
         SetCommand::Change { name, add, remove } => set::change(draft, name, add, remove),
+        SetCommand::Sync { name, add, remove, basis } => {
+            set::check_basis(draft.state(), name, *basis)?;
+            set::change(draft, name, add, remove)
+        }
         SetCommand::Delete(name) if is_record(draft.state(), name) => set::delete(draft, name),
         SetCommand::Delete(name) => {
             ShardSet::find(draft.state(), name)?;

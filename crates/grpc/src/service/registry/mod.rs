@@ -7,6 +7,7 @@ pub(crate) mod network;
 pub(crate) mod ownership;
 pub(crate) mod partitions;
 mod placement;
+mod shard_names;
 pub(crate) mod shard_sets;
 mod split_merge;
 pub(crate) mod standbys;

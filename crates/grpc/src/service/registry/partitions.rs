@@ -88,6 +88,27 @@ impl PartitionService for Partitions {
         self.delete_set(request).await.map(Response::new)
     }
 
+    async fn add_shards(
+        &self,
+        request: Request<v1::AddShardsRequest>,
+    ) -> Result<Response<v1::ChangeShardsResponse>, Status> {
+        self.add_names(request).await.map(Response::new)
+    }
+
+    async fn remove_shards(
+        &self,
+        request: Request<v1::RemoveShardsRequest>,
+    ) -> Result<Response<v1::ChangeShardsResponse>, Status> {
+        self.remove_names(request).await.map(Response::new)
+    }
+
+    async fn sync_shards(
+        &self,
+        request: Request<v1::SyncShardsRequest>,
+    ) -> Result<Response<v1::ChangeShardsResponse>, Status> {
+        self.sync_names(request).await.map(Response::new)
+    }
+
     async fn list_routes(
         &self,
         request: Request<v1::ListRoutesRequest>,

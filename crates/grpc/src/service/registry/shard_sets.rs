@@ -2,17 +2,17 @@
 
 use quorate_core::{
     Command, Filter, KeyRange, Kind, Name, Reason, RecordValue as _, Rejection, Reply, Right,
-    ShardSetOptions, Stamp, State, apply,
+    SetCommand, ShardSetOptions, Stamp, State, apply,
     internal::{
         policy::PolicyCommand,
-        shard_set::{ShardSet, check_no_remnant, create, has_options, options_of},
+        shard_set::{ShardSet, WITH_SETS, check_no_remnant, create, has_options, options_of},
         view::{Rows, View},
     },
     streams::view::{Route, RouteState},
 };
 use quorate_platform::task::run_blocking;
 use quorate_proto::{
-    ErrorDetails,
+    ConvertError, ErrorDetails,
     convert::{self, Header},
     v1,
 };
@@ -22,7 +22,7 @@ use tonic::{Request, Status};
 use super::{network::of_network, partitions::Partitions};
 use crate::{
     rpc::status::{has_reason, panicked},
-    service::call::write::Sender,
+    service::call::{read::Extent, write::Sender},
 };
 
 type Changed = Result<v1::ChangeShardSetResponse, Status>;
@@ -36,16 +36,30 @@ impl Partitions {
         let name = convert::name(&request.name, "name")?;
         let needs = [of_network(Right::Read, &name)];
         let (view, header) = self.reader.view(request.read, &caller, &needs).await?;
+        let state = view.state.clone();
+        drop(view);
 
-        Ok(v1::GetShardSetResponse {
-            header: Some(header.into()),
-            shard_set: Some(summarize(view.state.clone(), name).await?),
-        })
+        let set = if request.without_states {
+            outline(&state, &ShardSet::find(&state, &name).map_err(ErrorDetails::from)?)
+        } else {
+            let _turn =
+                match Extent::ALL.cost(&state, &KeyRange::in_network(Kind::Partition, &name)) {
+                    Some(cost) => Some(self.reader.acquire_permit(cost, &caller, &needs).await?.1),
+                    None => None,
+                };
+            summarize(state, name).await?
+        };
+        Ok(v1::GetShardSetResponse { header: Some(header.into()), shard_set: Some(set) })
     }
 
     pub(super) async fn create_set(&self, request: Request<v1::CreateShardSetRequest>) -> Changed {
         let (request, caller) = self.writer.open(request);
-        let wanted = ShardSet::new(&request.name, request.count).map_err(ErrorDetails::from)?;
+        let wanted = match (request.named, request.count) {
+            (false, count) => ShardSet::new(&request.name, count),
+            (true, 0) => ShardSet::named(&request.name),
+            (true, _) => return Err(ConvertError::new("count", "must be 0 for a named set").into()),
+        };
+        let wanted = wanted.map_err(ErrorDetails::from)?;
         let options = ShardSetOptions::from(request.options.unwrap_or_default());
         let asked = (&wanted.name, wanted.count, &options);
         let sender = Sender::new(request.context, &asked, caller)?;
@@ -63,12 +77,17 @@ impl Partitions {
                 ));
             }
             let command = create(&view.state, &wanted, &options);
+            let level = view.state.level();
             drop(view);
 
             match self.writer.commit(command, &sender).await {
                 Ok((header, _)) => return self.after(header, wanted.name, true, &sender).await,
                 // Somebody else has just taken the name.
                 Err(status) if has_reason(&status, quorate_proto::Reason::StalePlan) => {}
+                // The command depends on the feature level, which may have just risen.
+                Err(status)
+                    if has_reason(&status, quorate_proto::Reason::PreconditionFailed)
+                        && self.writer.newest(&sender).await?.state.level() > level => {}
                 Err(status) => return Err(in_request_terms(status)),
             }
         }
@@ -127,6 +146,11 @@ impl Partitions {
         if sender.kept(&view.state).is_none() {
             before = summarize(view.state.clone(), name.clone()).await?;
         }
+        let command = if view.state.level() >= WITH_SETS {
+            Command::Set(SetCommand::Delete(name.clone()))
+        } else {
+            Command::DeleteNetwork { name: name.clone() }
+        };
         drop(view);
         if before.workers > 0 && !request.force {
             let message = format!(
@@ -137,7 +161,7 @@ impl Partitions {
             return Err(details.with_field("force", "must be set while workers run").into());
         }
 
-        let (header, _) = self.writer.commit(Command::DeleteNetwork { name }, &sender).await?;
+        let (header, _) = self.writer.commit(command, &sender).await?;
         Ok(changed(header, before, true))
     }
 
@@ -160,16 +184,22 @@ impl Partitions {
     }
 }
 
-/// Counts the shards of a set by the state of their routes.
-pub(crate) fn summary(state: &State, set: &ShardSet) -> v1::ShardSet {
-    let mut summary = v1::ShardSet {
+/// Describes a set without visiting its shards.
+fn outline(state: &State, set: &ShardSet) -> v1::ShardSet {
+    v1::ShardSet {
         name: set.name.to_string(),
-        count: set.count,
+        named: set.is_named,
+        count: if set.is_named { state.partitions_in(&set.name) } else { set.count },
         initial_count: set.initial_count,
         options: Some((&options_of(state, &set.name)).into()),
         workers: u32::try_from(set.running_workers(state)).unwrap_or(u32::MAX),
         ..Default::default()
-    };
+    }
+}
+
+/// Describes a set, and counts its shards by the state of their routes.
+pub(crate) fn summary(state: &State, set: &ShardSet) -> v1::ShardSet {
+    let mut summary = outline(state, set);
 
     let all = Filter::default();
     let rows = Rows::new(state, &all, None);
@@ -183,9 +213,12 @@ pub(crate) fn summary(state: &State, set: &ShardSet) -> v1::ShardSet {
             RouteState::Failed => &mut summary.failed,
             _ => &mut summary.unowned,
         };
-        *counter += u32::try_from(route.shards.len()).unwrap_or(0);
+        // Workers serve no partition that has other shards than its own.
+        *counter += u32::from(route.is_named || route.shards == [route.partition.index()]);
         summary.splitting += u32::from(route.is_splitting && route.served_by == route.partition);
     }
+    let owned = summary.serving + summary.loading + summary.releasing + summary.failed;
+    summary.unowned = summary.unowned.max(summary.count.saturating_sub(owned));
     summary
 }
 
@@ -210,6 +243,14 @@ fn exists(state: &State, wanted: &ShardSet, options: &ShardSetOptions) -> Result
     };
 
     let ShardSet { name, count, .. } = &found;
+    if found.is_named != wanted.is_named {
+        let kind = if found.is_named {
+            "is named".to_owned()
+        } else {
+            format!("is hashed, with {count} shards")
+        };
+        return Err(taken("named", format!("shard set {name} exists and {kind}")));
+    }
     if !wanted.count.is_multiple_of(found.initial_count) || !count.is_multiple_of(wanted.count) {
         let message = format!("shard set {name} exists with {count} shards, not {}", wanted.count);
         return Err(taken("count", message));

@@ -28,6 +28,27 @@ impl partition::PartitionService for Script {
         Err(Status::unimplemented(""))
     }
 
+    async fn add_shards(
+        &self,
+        _: Request<v1::AddShardsRequest>,
+    ) -> Result<Response<v1::ChangeShardsResponse>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
+    async fn remove_shards(
+        &self,
+        _: Request<v1::RemoveShardsRequest>,
+    ) -> Result<Response<v1::ChangeShardsResponse>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
+    async fn sync_shards(
+        &self,
+        _: Request<v1::SyncShardsRequest>,
+    ) -> Result<Response<v1::ChangeShardsResponse>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
     async fn list_routes(
         &self,
         _: Request<v1::ListRoutesRequest>,
