@@ -189,9 +189,15 @@ class ShardWorker:
 
 
 @contextlib.contextmanager
-def shard_set(cluster: Cluster, name: str, count: int, workers: str, **options: Any) -> Iterator[dict[str, ShardWorker]]:
-    """Creates a set with a worker for each letter of `workers`, and waits until all of them serve shards."""
-    cluster.run("shards", "create", name, str(count))
+def shard_set(
+    cluster: Cluster, name: str, shards: int | list[str], workers: str, **options: Any
+) -> Iterator[dict[str, ShardWorker]]:
+    """Creates a hashed or named set with a worker for each letter of `workers`, and waits until all of them serve shards."""
+    if isinstance(shards, int):
+        cluster.run("shards", "create", name, str(shards))
+    else:
+        cluster.run("shards", "create", name, "--named")
+        cluster.run("shards", "add", name, "--", *shards)
     running = {it: ShardWorker(cluster, name, it, **options) for it in workers}
 
     def is_served() -> bool:
@@ -199,7 +205,7 @@ def shard_set(cluster: Cluster, name: str, count: int, workers: str, **options: 
             it for it in cluster.call("worker/list", {})["workers"] if it["name"].startswith(f"{name}.") and it["partitions"]
         ]
         summary = cluster.call("partition/get-shard-set", {"name": name})["shard_set"]
-        return len(owners) == len(workers) and summary["serving"] == count
+        return len(owners) == len(workers) and summary["serving"] == summary["count"]
 
     try:
         wait_for(is_served, f"owners for the shards of {name}")

@@ -283,6 +283,28 @@ class Plain(Views, unittest.TestCase):
             self.shows("It runs on carts.a", "#explanation")
             self.shows(f"serving carts.a {token} .* unowned", "#history")
 
+    def test_w_a_named_shard_is_linked_and_found_by_its_name(self) -> None:
+        self.page = self.pages[-1]
+        self.addCleanup(self.delete_set, "ingest")
+        names = ["eu/größe", "42", "a b", "a->b", "../50%?#/", MARKUP]
+        with shard_set(self.cluster, "ingest", names, "a"):
+            for name in names:
+                self.show("network/ingest")
+                self.shows("^6 in all 6 serving", "#states")
+                self.find("input[name=key]").send_keys(name)
+                self.shows(rf"^ingest/{re.escape(name)} serving ingest.a \d+ \S+$", "#routes tbody")
+                self.click("#routes tbody a")
+                self.shows(f"^ingest/{re.escape(name)} serving$", ".title")
+                self.shows(r"Owner ingest.a .* Shard set ingest$", "#facts")
+                self.shows("It runs on ingest.a", "#explanation")
+                self.shows("serving ingest.a .* unowned", "#history")
+                self.assertEqual(self.all("main b, main img"), [], "markup stays text")
+            self.show("")
+            self.shows_event("partition assigned 6 partitions of ingest")
+            self.show("networks")
+            self.shows("ingest 6 ", "#shard-sets")
+            self.assertNotIn("ingest", self.text("#dataflow-networks"))
+
     def test_w_a_failed_shard_is_explained_by_its_error(self) -> None:
         self.page = self.pages[-1]
         self.addCleanup(self.delete_set, "broken")

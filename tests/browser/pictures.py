@@ -122,7 +122,6 @@ SCENES = {
     "dataflow": dataflow,
     "links": links,
     "8": lambda cluster, camera: shards(cluster, camera, {"carts": 8}),
-    # A set has at most 4,096 shards.
     "10000": lambda cluster, camera: shards(cluster, camera, {"carts": 4_000, "sessions": 4_000, "users": 2_000}),
 }
 

@@ -62,7 +62,7 @@ pub(crate) use self::{
     security::{CertificateCommand, Secured, ServingCertificate},
     session::SessionCommand,
     settings::{Balance, SettingsCommand, Switch},
-    shards::ShardsCommand,
+    shards::{ShardNames, ShardsCommand, ShardsSync},
     sidecar::Sidecar,
     snapshot::{SnapshotCommand, SnapshotRestore, SnapshotSave},
     state::{NetworkRename, NetworkReset, NetworkRewind},
@@ -215,7 +215,7 @@ pub(crate) enum Command {
     Health,
     /// Take a lock, run a command, release the lock
     Lock(Lock),
-    /// Create, inspect, resize and delete shard sets
+    /// Create, inspect, change and delete shard sets, hashed or named
     #[command(subcommand)]
     Shards(ShardsCommand),
     /// Let a program in any language own shards, through JSON lines
@@ -418,6 +418,10 @@ mod tests {
             "quorate sidecar a --follow --name w -- true",
             "quorate sidecar a --name w --warm-up 1s -- true",
             "quorate shards create carts",
+            "quorate shards create carts 4 --named",
+            "quorate shards add ingest",
+            "quorate shards add ingest -draft",
+            "quorate shards sync ingest",
             "quorate shards set carts",
             "quorate serve",
             "quorate member add",

@@ -33,7 +33,7 @@ pub(crate) enum NetworkCommand {
     },
     /// Print a graph of a network, colored by partition
     Graph(NetworkGraph),
-    /// List the networks
+    /// List the dataflow networks
     #[command(after_help = LIST_EXAMPLES)]
     List(Follow),
     /// Autoscale now: adjust the number of instances of processes to their observed load
@@ -52,7 +52,7 @@ pub(crate) enum NetworkCommand {
         /// Name of the shard set
         #[arg(value_name = "NAME", value_parser = values::name)]
         name: Name,
-        /// New number of shards: a multiple of the present one, at most 4096
+        /// New number of shards: a multiple of the present one, at most 100000
         #[arg(value_name = "COUNT")]
         count: u32,
     },
@@ -102,6 +102,29 @@ pub(crate) enum NetworkCommand {
         #[arg(long)]
         with_state: bool,
     },
+}
+
+impl NetworkCommand {
+    /// Returns the dataflow network that the command names, unless it takes the name from a file.
+    pub(crate) fn network(&self) -> Option<&Name> {
+        match self {
+            Self::Get { name }
+            | Self::Explain { name }
+            | Self::Graph(NetworkGraph { name, .. })
+            | Self::Scale { name, .. }
+            | Self::Top { name, .. }
+            | Self::Pause { name }
+            | Self::Resume { name }
+            | Self::Delete { name, .. } => Some(name),
+            Self::Send(NetworkSend { network, .. })
+            | Self::Request(NetworkRequest { network, .. })
+            | Self::Failed(NetworkFailed { network, .. })
+            | Self::Rewind(NetworkRewind { network, .. })
+            | Self::Reset(NetworkReset { network, .. })
+            | Self::Rename(NetworkRename { network, .. }) => Some(network),
+            Self::Apply(_) | Self::Plan(_) | Self::List(_) | Self::Resize { .. } => None,
+        }
+    }
 }
 
 /// Registers or updates a network.
@@ -262,7 +285,7 @@ pub(crate) enum PartitionCommand {
     /// List partitions
     #[command(after_help = PARTITION_EXAMPLES)]
     List {
-        /// Show only partitions of this network
+        /// Show only partitions of this shard set or network
         #[arg(long, value_name = "NAME", value_parser = values::name)]
         network: Option<Name>,
         /// Follow changes
@@ -272,7 +295,7 @@ pub(crate) enum PartitionCommand {
     /// Show why a partition is on its worker, and compare the other workers
     #[command(after_help = EXPLAIN_PARTITION_EXAMPLES)]
     Explain {
-        /// Partition, such as net/0
+        /// Partition, such as net/0 or ingest/acme
         #[arg(value_name = "ID", value_parser = values::partition)]
         id: PartitionId,
         /// Compare with this worker only
@@ -282,7 +305,7 @@ pub(crate) enum PartitionCommand {
     /// Move partitions to another worker
     #[command(after_help = MOVE_EXAMPLES)]
     Move {
-        /// Partitions, such as net/0; either all of them are moved or none
+        /// Partitions, such as net/0 or ingest/acme; either all of them are moved or none
         #[arg(value_name = "ID", required = true, value_parser = values::partition)]
         ids: Vec<PartitionId>,
         /// Worker to move them to [default: the leader chooses]
@@ -292,7 +315,7 @@ pub(crate) enum PartitionCommand {
     /// Keep partitions on a worker; they still fail over, and return afterwards
     #[command(after_help = PIN_EXAMPLES)]
     Pin {
-        /// Partitions, such as net/0
+        /// Partitions, such as net/0 or ingest/acme
         #[arg(value_name = "ID", required = true, value_parser = values::partition)]
         ids: Vec<PartitionId>,
         /// Worker to move them to [default: each stays with its owner]
@@ -302,25 +325,25 @@ pub(crate) enum PartitionCommand {
     /// Let the balancer move pinned partitions again
     #[command(after_help = UNPIN_EXAMPLES)]
     Unpin {
-        /// Partitions, such as net/0
+        /// Partitions, such as net/0 or ingest/acme
         #[arg(value_name = "ID", required = true, value_parser = values::partition)]
         ids: Vec<PartitionId>,
     },
     /// List what partitions wait for, and until when
     #[command(after_help = HOLDS_EXAMPLES)]
     Holds {
-        /// Show only partitions of this network
+        /// Show only partitions of this shard set or network
         #[arg(long, value_name = "NAME", value_parser = values::name)]
         network: Option<Name>,
     },
     /// End the waits of partitions now, forget their failures, and free their places in the gate
     #[command(after_help = RESUME_PARTITION_EXAMPLES)]
     Resume {
-        /// Partitions, such as net/0
+        /// Partitions, such as net/0 or ingest/acme
         #[arg(value_name = "ID", required = true, value_parser = values::partition)]
         ids: Vec<PartitionId>,
     },
-    /// Split a partition into several
+    /// Split a partition of a dataflow network into several
     #[command(after_help = SPLIT_EXAMPLES)]
     Split {
         /// Partition, such as net/0
@@ -334,7 +357,7 @@ pub(crate) enum PartitionCommand {
         #[arg(long)]
         dry_run: bool,
     },
-    /// Merge several partitions into one
+    /// Merge several partitions of a dataflow network into one
     #[command(after_help = MERGE_EXAMPLES)]
     Merge {
         /// Partitions of the same network, such as net/0 net/1

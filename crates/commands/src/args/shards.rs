@@ -1,6 +1,6 @@
 //! Arguments of `shards`.
 
-use std::time::Duration;
+use std::{path::PathBuf, time::Duration};
 
 use clap::{Args, Subcommand};
 use quorate_core::{Name, ShardSetOptions};
@@ -16,12 +16,24 @@ pub(crate) enum ShardsCommand {
         /// Name of the set
         #[arg(value_name = "NAME", value_parser = values::name)]
         name: Name,
-        /// Number of shards, at most 4096. Choose at least ten times the largest number of workers
-        #[arg(value_name = "COUNT")]
-        count: u32,
+        /// Number of shards, at most 100000. Choose at least ten times the largest number of workers
+        #[arg(value_name = "COUNT", required_unless_present = "named")]
+        count: Option<u32>,
+        /// Create an empty set, whose shards you add and remove by name
+        #[arg(long, conflicts_with = "count")]
+        named: bool,
         #[command(flatten)]
         options: SetOptions,
     },
+    /// Add shards to a named set
+    #[command(after_help = ADD_EXAMPLES)]
+    Add(ShardNames),
+    /// Remove shards from a named set; their owners save and release them
+    #[command(after_help = REMOVE_EXAMPLES)]
+    Remove(ShardNames),
+    /// Add and remove shards until a named set equals a list
+    #[command(after_help = SYNC_EXAMPLES)]
+    Sync(ShardsSync),
     /// List the shard sets, with their workers and the states of their shards
     #[command(after_help = LIST_EXAMPLES)]
     List,
@@ -43,13 +55,13 @@ pub(crate) enum ShardsCommand {
         #[command(flatten)]
         options: SetOptions,
     },
-    /// Grow a running set to a multiple of its count; this cannot be undone
+    /// Grow a running hashed set to a multiple of its count; this cannot be undone
     #[command(after_help = RESIZE_EXAMPLES)]
     Resize {
         /// Name of the set
         #[arg(value_name = "NAME", value_parser = values::name)]
         name: Name,
-        /// New number of shards: a multiple of the present one, at most 4096
+        /// New number of shards: a multiple of the present one, at most 100000
         #[arg(value_name = "COUNT")]
         count: u32,
         /// Check the resize and describe it, but change nothing
@@ -66,6 +78,37 @@ pub(crate) enum ShardsCommand {
         #[arg(long)]
         force: bool,
     },
+}
+
+/// Some shards of a named set.
+#[derive(Debug, Args)]
+pub(crate) struct ShardNames {
+    /// Name of the set
+    #[arg(value_name = "SET", value_parser = values::name)]
+    pub(crate) set: Name,
+    /// Names of the shards, without the set's name. Put -- before names that begin with a hyphen
+    #[arg(value_name = "NAME", required = true)]
+    pub(crate) names: Vec<String>,
+}
+
+/// Makes a named set equal to a list.
+#[derive(Debug, Args)]
+pub(crate) struct ShardsSync {
+    /// Name of the set
+    #[arg(value_name = "SET", value_parser = values::name)]
+    pub(crate) set: Name,
+    /// Text file with one name per line, or - for standard input
+    #[arg(value_name = "FILE")]
+    pub(crate) file: PathBuf,
+    /// List what would be added and removed, but change nothing
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// Accept an empty list, and one that removes most of the set
+    #[arg(long)]
+    pub(crate) force: bool,
+    /// Take each line exactly as it is, with any spaces, quotes, commas and invisible characters
+    #[arg(long)]
+    pub(crate) verbatim: bool,
 }
 
 /// The ownership options of a set.
@@ -98,13 +141,47 @@ impl From<SetOptions> for ShardSetOptions {
 }
 
 const CREATE_EXAMPLES: &str = "\
-Shard 7 of the set carts is the partition carts/7. Each shard is granted to one of the set's workers.
+A set with a COUNT is hashed: each key belongs to one of its numbered shards. Shard 7 of the set carts
+is the partition carts/7. A named set has a shard for each name that you add, such as ingest/acme.
+Each shard is granted to one of the set's workers.
+
 It is safe to run this again, also after a resize has multiplied the count. It fails if the set exists
 with an unrelated count, or with other values of the options that are given.
 
 Examples:
   quorate shards create carts 64
-  quorate shards create carts 64 --restart-grace 30s";
+  quorate shards create carts 64 --restart-grace 30s
+  quorate shards create ingest --named";
+
+const ADD_EXAMPLES: &str = "\
+A name is any text of up to 255 bytes without control characters. Names that the set already has are
+skipped, so it is safe to run this again. If a name is invalid, nothing is added.
+
+Examples:
+  quorate shards add ingest acme globex
+  quorate shards add ingest 'Acme West' eu/initech
+  quorate shards add ingest -- -draft";
+
+const REMOVE_EXAMPLES: &str = "\
+The command does not wait for the owners. The keys that they have written stay, so a shard that you
+add again finds its state. Names that the set does not have are skipped, with a warning.
+
+Examples:
+  quorate shards remove ingest globex";
+
+const SYNC_EXAMPLES: &str = "\
+The list is UTF-8, or UTF-16 with a byte order mark, and has no header. Blank lines, spaces around a
+name and repeated names are ignored. Exit code 2, and no change, if a line is not a valid name, or
+looks like a mistake: JSON, a table, a comment, quotes or invisible characters.
+
+An export that fails often leaves an empty or partial list. So without --force, the exit code is 1
+and nothing changes if the list is empty, or would remove most of the set.
+
+If the command is interrupted, run it again.
+
+Examples:
+  quorate shards sync ingest tenants.txt --dry-run
+  list-tenants | quorate shards sync ingest -";
 
 const LIST_EXAMPLES: &str = "\
 Examples:

@@ -82,9 +82,13 @@ pub(super) fn name(text: &str) -> Result<Name, String> {
     Name::new(text).map_err(|error| error.to_string())
 }
 
-/// Parses a partition's id, such as `net/0`.
+/// Parses a partition's id, such as `carts/0` or `ingest/eu/acme`.
 pub(super) fn partition(text: &str) -> Result<PartitionId, String> {
-    PartitionId::parse(text).ok_or_else(|| "expected NETWORK/NUMBER, such as net/0".to_owned())
+    let (set, own) = text
+        .split_once('/')
+        .ok_or("expected SET/NAME or NETWORK/NUMBER, such as ingest/acme or net/0")?;
+    let set = name(set).map_err(|rule| format!("before the slash: {rule}"))?;
+    PartitionId::named(set, own).map_err(|rule| format!("the name after the slash {rule}"))
 }
 
 /// Parses a connection's id, such as `net/0->net/1`.

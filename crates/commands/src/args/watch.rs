@@ -27,14 +27,14 @@ pub(crate) struct Watch {
     #[arg(long, value_name = "PREFIX")]
     #[expect(clippy::option_option, reason = "clap's type for an option whose value is optional")]
     pub(crate) prefix: Option<Option<String>>,
-    /// Show only these kinds of records, such as entry, worker, network, partition, connection,
+    /// Show only these kinds of records, such as entry, worker, set, network, partition, connection,
     /// link, allocation or alert
     #[arg(long, value_name = "KIND", value_delimiter = ',', value_parser = values::kind)]
     pub(crate) kind: Vec<Kind>,
-    /// Show only this network, its partitions and their connections, and their allocations if --kind names them
+    /// Show only this shard set or network, its partitions and their connections, and their allocations if --kind names them
     #[arg(long, value_name = "NAME", value_parser = values::name)]
     pub(crate) network: Option<Name>,
-    /// Show only this partition, such as net/0, its connections, and its allocations if --kind names them
+    /// Show only this partition, such as net/0 or ingest/acme, its connections, and its allocations if --kind names them
     #[arg(long, value_name = "ID", value_parser = values::partition)]
     pub(crate) partition: Option<PartitionId>,
     /// Show only this worker, its links, and the partitions that it owns or owned before the change, with their statuses.

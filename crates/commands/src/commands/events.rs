@@ -1,8 +1,8 @@
 //! `events`: shows the cluster's history as human-readable notices.
 
 use anyhow::Result;
-use quorate_client::WatchEvent;
-use quorate_core::{Filter, Key, KeyRange, Notice, streams::notice};
+use quorate_client::{Client, Reason, WatchEvent};
+use quorate_core::{Filter, Key, KeyRange, Kind, Notice, streams::notice};
 use quorate_json::notices::NoticeRow;
 
 use super::{
@@ -24,7 +24,7 @@ pub(super) async fn run(context: &Context, args: Events) -> Result<()> {
         true => None,
         false => Some(changes::now(&client).await.map_err(|error| context.explain(&error))?),
     };
-    let filter = Filter { kinds: notice::kinds().collect(), ..Filter::default() };
+    let filter = Filter { kinds: kinds(&client).await, ..Filter::default() };
     let kept = Changes { from: args.from, end, filter, with_previous: true };
     let show = |event: WatchEvent| {
         let found = found(&event);
@@ -33,6 +33,14 @@ pub(super) async fn run(context: &Context, args: Events) -> Result<()> {
     };
     let on_cut = |oldest| changes::note_cut("events", oldest);
     kept.each(context, &client, on_cut, show).await.map_err(|it| changes::explain(context, it))
+}
+
+/// Returns the kinds of records that have events. Coordinators of 0.6 would refuse a filter that names sets.
+async fn kinds(client: &Client) -> Vec<Kind> {
+    let nothing = KeyRange::Bounds { kind: Kind::Set, start: "a".into(), end: "a".into() };
+    let is_old =
+        client.count(nothing).await.is_err_and(|it| it.reason() == Some(Reason::InvalidField));
+    notice::kinds().filter(|kind| !is_old || *kind != Kind::Set).collect()
 }
 
 fn found(event: &WatchEvent) -> Vec<Notice> {

@@ -28,6 +28,8 @@ async fn replay(context: &Context, args: &History) -> Result<()> {
             denial = Some(error);
             None
         }
+        // Coordinators of 0.6 accept only numbers as the names of partitions.
+        Err(error) if reason(&error) == Some(Reason::InvalidField) => None,
         result => result?,
     };
     let is_partition = of_partition.is_some();

@@ -20,7 +20,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::{
-    Context, follow, messages, plan, policies, reshape, scale, state, top, unlimited, views,
+    Context, follow, messages, plan, policies, reshape, scale, shards, state, top, unlimited, views,
 };
 use crate::{
     args::{Follow, NetworkCommand, NetworkFile, PartitionCommand},
@@ -30,6 +30,9 @@ use crate::{
 
 /// Runs a `network` subcommand.
 pub(super) async fn run(context: &Context, command: NetworkCommand) -> Result<()> {
+    if let Some(name) = command.network() {
+        shards::refuse_as_network(context, name).await?;
+    }
     match command {
         NetworkCommand::Apply(args) => apply(context, args.file, args.force).await,
         NetworkCommand::Pause { name } => state::pause(context, &name).await,
@@ -78,9 +81,13 @@ pub(super) async fn run_partition(context: &Context, command: PartitionCommand) 
         }
         PartitionCommand::Resume { ids } => return policies::resume(context, &ids).await,
         PartitionCommand::Split { id, into, dry_run } => {
+            shards::refuse_as_network(context, &id.network).await?;
             return reshape::split(context, &id, into, dry_run).await;
         }
         PartitionCommand::Merge { ids, dry_run } => {
+            if let Some(first) = ids.first() {
+                shards::refuse_as_network(context, &first.network).await?;
+            }
             return reshape::merge(context, ids, dry_run).await;
         }
     };
@@ -150,6 +157,7 @@ pub(super) fn read_workers(file: &Path) -> Result<Vec<SupposedWorker>> {
 async fn apply(context: &Context, args: NetworkFile, force: bool) -> Result<()> {
     let is_named = args.name.is_some();
     let (name, definition) = read(args)?;
+    shards::refuse_as_network(context, &name).await?;
     let client = context.client()?;
     if !is_named && !force {
         let other = other_network(&client, &name, &definition.spec).await;

@@ -5,7 +5,7 @@ use quorate_client::{Consistency, FoundPartition, internal::preview_loss};
 use quorate_core::{ApplyOutcome, Filter, Name, PartitionId, PartitionState};
 use serde_json::json;
 
-use super::{Context, decisions, network, policies::hold_rows, unlimited};
+use super::{Context, decisions, network, policies::hold_rows, shards, unlimited};
 use crate::{
     args::{NetworkGraph, NetworkPlan},
     failure::Failure,
@@ -25,6 +25,7 @@ use crate::{
 pub(super) async fn plan_network(context: &Context, args: NetworkPlan) -> Result<()> {
     let (name, definition) = network::read(args.apply)?;
     let workers = args.workers.map(|file| network::read_workers(&file)).transpose()?;
+    shards::refuse_as_network(context, &name).await?;
     let supposed = workers.clone().unwrap_or_default();
     let client = context.client()?;
     let call = client.plan_definition(&name, definition.clone(), supposed);

@@ -5,7 +5,7 @@ use quorate_client::{Code, Error, Response, internal, registry::policies::Hold};
 use quorate_core::{Key, KeyRange, Name, PartitionId};
 use serde_json::json;
 
-use super::Context;
+use super::{Context, shards::is_set};
 use crate::{
     failure::Failure,
     output::{
@@ -63,8 +63,12 @@ pub(super) async fn holds(context: &Context, network: Option<&Name>) -> Result<(
         && let Some(network) = network
     {
         let record = client.count(KeyRange::Single(Key::network(network))).await;
-        if record.map_err(|error| context.explain(&error))?.value == 0 {
-            return Err(Failure::not_found(format!("no network {network}")).into());
+        if record.map_err(|error| context.explain(&error))?.value == 0
+            && !is_set(context, network).await?
+        {
+            return Err(
+                Failure::not_found(format!("no network {network}, and no such shard set")).into()
+            );
         }
     }
     context.output.rows(&holds.iter().map(HoldRow::from).collect::<Vec<_>>())

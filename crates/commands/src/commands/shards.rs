@@ -1,7 +1,10 @@
 //! `shards`: creates, inspects, changes and deletes shard sets.
 
+mod list_file;
+mod names;
+
 use anyhow::Result;
-use quorate_client::{Error, Response, registry::shard_sets::ChangedShardSet};
+use quorate_client::{Error, ErrorKind, Response, registry::shard_sets::ChangedShardSet};
 use quorate_core::{Name, ShardSetOptions};
 use serde::Serialize;
 
@@ -9,6 +12,7 @@ use super::{Context, follow, policies};
 use crate::{
     args::ShardsCommand,
     explain::explain,
+    failure::Failure,
     output::{
         shards::{SetRow, ShardRow},
         text,
@@ -35,9 +39,12 @@ struct ShownRow<'a> {
 /// Runs a `shards` subcommand.
 pub(super) async fn run(context: &Context, command: ShardsCommand) -> Result<()> {
     match command {
-        ShardsCommand::Create { name, count, options } => {
+        ShardsCommand::Create { name, count, named: _, options } => {
             create(context, &name, count, options.into()).await
         }
+        ShardsCommand::Add(args) => names::add(context, args).await,
+        ShardsCommand::Remove(args) => names::remove(context, args).await,
+        ShardsCommand::Sync(args) => names::sync(context, args).await,
         ShardsCommand::List => list(context).await,
         ShardsCommand::Show { name, follow } => show(context, name, follow.watch).await,
         ShardsCommand::Set { name, options } => set(context, &name, options.into()).await,
@@ -49,24 +56,50 @@ pub(super) async fn run(context: &Context, command: ShardsCommand) -> Result<()>
     }
 }
 
+/// Returns whether `name` is a shard set that the caller may read.
+pub(super) async fn is_set(context: &Context, name: &Name) -> Result<bool> {
+    match context.client()?.get_shard_set(name).without_states().await {
+        Ok(_) => Ok(true),
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Rejected) => {
+            Ok(false)
+        }
+        Err(error) => Err(context.explain(&error)),
+    }
+}
+
+/// Keeps a command for dataflow networks away from a shard set. The cluster alone cannot do that: some commands only write keys,
+/// and older libraries must be able to read a set that is still stored as a network.
+pub(super) async fn refuse_as_network(context: &Context, name: &Name) -> Result<()> {
+    if !is_set(context, name).await? {
+        return Ok(());
+    }
+    let message = format!("{name} is a shard set, and this command is only for dataflow networks");
+    Err(Failure::rejected(message)
+        .hint(format!("`quorate shards show {name}` shows the set"))
+        .hint("`quorate shards --help` lists the commands that resize, change and delete it")
+        .into())
+}
+
+/// Creates a hashed set, or without a count a named one.
 async fn create(
     context: &Context,
     name: &Name,
-    count: u32,
+    count: Option<u32>,
     options: ShardSetOptions,
 ) -> Result<()> {
-    let call = context.client()?.create_shard_set(name, count, options);
-    let done = call.await.map_err(|error| match error.field() {
+    let client = context.client()?;
+    let done = match count {
+        Some(count) => client.create_shard_set(name, count, options).await,
+        None => client.create_named_shard_set(name, options).await,
+    };
+    let done = done.map_err(|error| match error.field() {
         "options" => with_hint(context, &error, "to change them, see `quorate shards set --help`"),
         _ => context.explain(&error),
     })?;
 
-    let shards = text::count(done.value.set.count.into(), "shard");
-    let line = match done.value.changed {
-        true => format!("shard set {name} created with {shards}"),
-        false => format!("shard set {name} exists with {shards}"),
-    };
-    context.output.one(&line, &changed_row(&done))
+    let row = changed_row(&done);
+    let outcome = if row.changed { "created" } else { "exists" };
+    context.output.one(&format!("shard set {name} {outcome} with {}", row.set.size()), &row)
 }
 
 async fn list(context: &Context) -> Result<()> {
@@ -84,7 +117,7 @@ async fn show(context: &Context, name: Name, follows: bool) -> Result<()> {
 
     let routes = client.list_routes(Some(&name)).await;
     let mut routes = routes.map_err(|error| context.explain(&error))?.value;
-    routes.sort_by_key(|route| route.partition.index());
+    routes.sort_by(|one, other| one.partition.cmp(&other.partition));
     let routes: Vec<_> = routes.into_iter().map(ShardRow).collect();
     let set = SetRow::from(&found.value);
     if context.output.is_json() {

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_core::{Name, NetworkSpec, Resources};
+use quorate_core::{Name, NetworkSpec, Resources, internal::shard_set::set_of};
 
 use super::Context;
 use crate::output;
@@ -18,7 +18,7 @@ const STORED: [(&str, &str); 2] =
 pub(super) async fn warn_of_cluster(context: &Context, spec: &NetworkSpec) {
     let Ok(client) = context.client() else { return };
     let Ok(found) = client.list_workers().await else { return };
-    let workers = found.value.into_iter();
+    let workers = found.value.into_iter().filter(|it| set_of(&it.worker.value).is_none());
     warn(spec, &workers.map(|it| (it.name, it.worker.value.capacity.clone())).collect::<Vec<_>>());
 }
 

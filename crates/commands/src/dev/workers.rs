@@ -97,7 +97,7 @@ fn spawn(name: &str, layout: &Layout) -> io::Result<Child> {
         .spawn()
 }
 
-/// Applies the sample network, unless the cluster already has networks. `timeout` applies
+/// Applies the sample network, unless the cluster already has networks or shard sets. `timeout` applies
 /// to each call: a new cluster on a busy machine may lose its leader.
 ///
 /// # Errors
@@ -110,7 +110,9 @@ pub(super) async fn apply_sample(client: &Client, workers: u16, timeout: Duratio
     {
         sleep(POLL_INTERVAL).await;
     }
-    if !client.list_networks().timeout(timeout).await?.value.is_empty() {
+    if !client.list_networks().timeout(timeout).await?.value.is_empty()
+        || !client.list_shard_sets().timeout(timeout).await?.value.is_empty()
+    {
         return Ok(());
     }
     let file = Path::new("visits.toml");

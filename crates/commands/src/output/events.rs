@@ -3,8 +3,8 @@
 use std::fmt::Write;
 
 use quorate_core::{
-    Key, Origin, PartitionId, Record, Revision, TypedRecord, Versioned,
-    internal::shard_set::initial_count,
+    Key, Name, Network, Origin, PartitionId, Record, Revision, TypedRecord, Versioned,
+    internal::shard_set::{former, initial_count},
 };
 use quorate_json::changes::{Shown, Step};
 
@@ -90,9 +90,22 @@ fn who(origin: &Origin) -> Option<String> {
     (!known.is_empty()).then(|| text::cell(known.join(": ").as_bytes()))
 }
 
+fn network_summary(name: Option<&Name>, network: &Network) -> String {
+    match name.and_then(|name| former::of(name, &network.spec)) {
+        Some(set) => text::count(set.count.into(), "shard"),
+        None => format!(
+            "generation {}, {} processes, {} partitions",
+            network.generation,
+            network.spec.processes.len(),
+            network.spec.policy.partitions
+        ),
+    }
+}
+
 fn partition_summary(id: Option<&PartitionId>, partition: &quorate_core::Partition) -> String {
     // The process of a shard is a detail of how its set is stored.
-    let is_shard = id.and_then(|id| initial_count(&id.network, &partition.requires)).is_some();
+    let is_shard = partition.processes.is_empty()
+        || id.and_then(|id| initial_count(&id.network, &partition.requires)).is_some();
     let ids: Vec<_> = partition.processes.iter().map(|it| it.id.as_str()).collect();
     let mut summary = if is_shard { "shard".to_owned() } else { text::shorten(&ids.join(" ")) };
     if let Some((owner, epoch)) = partition.owner.as_ref().zip(partition.epoch) {
@@ -170,12 +183,7 @@ fn summary(key: &Key, record: &Versioned<Record>) -> String {
         | TypedRecord::Policy(..) => String::new(),
         TypedRecord::Setting(_, value) => value.to_owned(),
         TypedRecord::Worker(_, worker) => worker.address.clone(),
-        TypedRecord::Network(_, network) => format!(
-            "generation {}, {} processes, {} partitions",
-            network.generation,
-            network.spec.processes.len(),
-            network.spec.policy.partitions
-        ),
+        TypedRecord::Network(name, network) => network_summary(name.as_ref(), network),
         TypedRecord::Partition(id, partition) => partition_summary(id.as_ref(), partition),
         TypedRecord::ConnectionStatus(_, status) => match status.error.as_ref() {
             "" => status.state.as_str().to_owned(),

@@ -97,16 +97,19 @@ impl Row for PartitionRow {
     const SPARE: &'static [&'static str] = &["FIRST", "DEMAND", "TARGET"];
 
     fn cells(&self) -> Vec<String> {
+        // A shard has no processes, and so no share of a network's load.
+        let unless_shard =
+            |cell: String| if self.processes.is_empty() { "-".to_owned() } else { cell };
         vec![
             self.id.clone(),
             self.state.to_owned(),
             text::or_dash(self.owner.as_deref()),
             text::token(self.epoch.as_deref()),
             text::or_dash(self.target.as_deref()),
-            percent(self.load_ppm),
+            unless_shard(percent(self.load_ppm)),
             demand(&self.demand) + &constraints(&self.requires, None, &self.apart.join(" ")),
-            self.processes.len().to_string(),
-            text::shorten(&self.processes.join(" ")),
+            unless_shard(self.processes.len().to_string()),
+            unless_shard(text::shorten(&self.processes.join(" "))),
         ]
     }
 }

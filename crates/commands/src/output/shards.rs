@@ -1,7 +1,7 @@
 //! Rows of shard sets and of their shards. Their JSON is that of the HTTP API.
 
-use quorate_client::registry::shard_sets::ShardSetSummary;
-use quorate_core::{Key, Record, streams::view::Route};
+use quorate_client::registry::shard_sets::{ChangedShards, ShardSetSummary};
+use quorate_core::{Key, Name, Record, Revision, streams::view::Route};
 use quorate_json::values::record_value;
 use serde::{Serialize, Serializer};
 
@@ -10,12 +10,16 @@ use super::{
     Row, text,
 };
 
+/// How many added shards, and how many removed ones, the text of a change lists. A dry run lists all.
+const LISTED_MAX: usize = 20;
+
 /// A shard set.
 #[derive(Debug, Serialize)]
 pub(crate) struct SetRow {
     name: String,
     count: u32,
     initial_count: u32,
+    named: bool,
     options: Options,
     workers: u32,
     serving: u32,
@@ -34,6 +38,18 @@ struct Options {
     standbys: Option<u32>,
 }
 
+/// A change of the shards of a named set.
+#[derive(Debug, Serialize)]
+pub(crate) struct NamesRow {
+    name: String,
+    added: Vec<String>,
+    removed: Vec<String>,
+    /// The size of the set afterwards.
+    count: u32,
+    /// `None` for a dry run.
+    revision: Option<u64>,
+}
+
 /// A shard, as its route describes it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ShardRow(pub(crate) Route);
@@ -44,6 +60,7 @@ impl From<&ShardSetSummary> for SetRow {
             name: set.name.to_string(),
             count: set.count,
             initial_count: set.initial_count,
+            named: set.is_named,
             options: Options {
                 restart_grace_ms: set.options.restart_grace_ms,
                 warm_up_ms: set.options.warm_up_ms,
@@ -62,9 +79,14 @@ impl From<&ShardSetSummary> for SetRow {
 }
 
 impl SetRow {
+    /// Such as `64 shards` or `1 named shard`.
+    pub(crate) fn size(&self) -> String {
+        text::count(self.count.into(), if self.named { "named shard" } else { "shard" })
+    }
+
     /// Describes the set in two lines.
     pub(crate) fn heading(&self) -> String {
-        let mut shards = text::count(self.count.into(), "shard");
+        let mut shards = self.size();
         if self.splitting > 0 {
             shards += &format!(" (growing; {} yet to split)", self.splitting);
         }
@@ -79,7 +101,7 @@ impl SetRow {
             ("warm-up", self.options.warm_up_ms),
             ("release-deadline", self.options.release_deadline_ms),
         ];
-        let mut parts = Vec::new();
+        let mut parts = Vec::from_iter(self.named.then(|| "named".to_owned()));
         for (flag, millis) in durations {
             match millis {
                 Some(millis) if millis.is_multiple_of(1_000) => {
@@ -115,6 +137,32 @@ impl Row for SetRow {
         );
         cells.push(self.options());
         cells
+    }
+}
+
+impl NamesRow {
+    pub(crate) fn new(set: &Name, revision: Option<Revision>, change: ChangedShards) -> Self {
+        let ChangedShards { added, removed, count, .. } = change;
+        Self { name: set.to_string(), added, removed, count, revision: revision.map(Revision::get) }
+    }
+
+    /// Lists the shards that come and go, and then counts them.
+    pub(crate) fn lines(&self) -> String {
+        let Self { name: set, added, removed, count, revision } = self;
+        let listed_max = if revision.is_some() { LISTED_MAX } else { usize::MAX };
+        let mut lines = Vec::new();
+        for (sign, names) in [('+', added), ('-', removed)] {
+            lines.extend(names.iter().take(listed_max).map(|name| format!("{sign} {set}/{name}")));
+            if names.len() > listed_max {
+                lines.push(format!("{sign} and {} more", names.len() - listed_max));
+            }
+        }
+
+        let has = if revision.is_some() { "has" } else { "would have" };
+        let shards = text::count((*count).into(), "shard");
+        let changes = format!("{} added, {} removed", added.len(), removed.len());
+        lines.push(format!("shard set {set} {has} {shards}: {changes}"));
+        lines.join("\n")
     }
 }
 

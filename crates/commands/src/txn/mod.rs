@@ -87,7 +87,7 @@ impl<'a> Words<'a> {
         match guard.plain() {
             Some("session") => self.read("a session", SessionId::parse).map(Guard::Session),
             Some("partition") => {
-                let id = self.read("a partition", PartitionId::parse)?;
+                let id = self.partition()?;
                 let word = self.next("token or epoch")?;
                 match word.plain() {
                     Some("token") => {
@@ -102,6 +102,13 @@ impl<'a> Words<'a> {
             }
             _ => Err(format!("expected {GUARDS}, not {guard}")),
         }
+    }
+
+    /// Parses a partition's id. It may be quoted, since a name can contain spaces.
+    fn partition(&mut self) -> Result<PartitionId, String> {
+        let word = self.next("a partition")?;
+        let id = str::from_utf8(&word.bytes()).ok().and_then(PartitionId::parse);
+        id.ok_or_else(|| format!("expected a partition, not {word}"))
     }
 
     fn precondition(&mut self) -> Result<Precondition, String> {

@@ -29,7 +29,7 @@ export async function readCensus(only, signal) {
 }
 
 /**
- * The summaries of shard `sets`, and of the other `networks`.
+ * The summaries of shard `sets`, and of dataflow `networks`.
  * @param {string} only The name of a network, or empty for all.
  * @param {AbortSignal} signal
  */
@@ -38,9 +38,8 @@ export async function listNetworks(only, signal) {
     callList("network/list", {}, signal),
     callList("partition/list-shard-sets", {}, signal).catch(orIfMissing({ shard_sets: [] })),
   ]);
-  const setNames = new Set(sets.map((set) => set.name));
   const isWanted = ({ name }) => !only || name === only;
-  return { sets: sets.filter(isWanted), networks: networks.filter((network) => isWanted(network) && !setNames.has(network.name)) };
+  return { sets: sets.filter(isWanted), networks: networks.filter(isWanted) };
 }
 
 /** @type {(set: any) => NetworkCensus} */

@@ -1,8 +1,9 @@
 // The recent events. Rare kinds of records are replayed for the whole history, and numerous ones as far as replay.js chooses.
 
 import { networkLink, partitionLink } from "./addresses.js";
-import { callList, retry } from "./api.js";
+import { retry } from "./api.js";
 import { Batches, family } from "./batches.js";
+import { listNetworks } from "./census.js";
 import { hasQuorum, onContact } from "./contact.js";
 import { clock, count, el, number, soon, update } from "./dom.js";
 import { PagedList } from "./pager.js";
@@ -12,7 +13,7 @@ import { WHOLE_HISTORY, chooseStart, readNotices, replay, withinHistory } from "
 /** @typedef {import("./batches.js").Notice} Notice */
 
 /** The kinds of records that have events. */
-const RARE_KINDS = ["alert", "worker", "network", "member", "setting", "role", "account", "action"];
+const RARE_KINDS = ["alert", "worker", "set", "network", "member", "setting", "role", "account", "action"];
 const NUMEROUS_KINDS = ["partition", "session", "partition_status"];
 /** Any other type, also of a later release, has no colour. */
 const LEVELS = { worker_lost: "bad", partition_failed: "bad", partition_error: "bad", alert_raised: "warn", session_evicted: "warn",
@@ -39,8 +40,9 @@ export class Events {
     this.#show();
     const kinds = [...RARE_KINDS, ...NUMEROUS_KINDS];
     const past = await readNotices(RARE_KINDS, signal);
-    const { networks } = await retry(() => callList("network/list", {}, signal), signal);
-    this.#from = chooseStart(past, networks.reduce((sum, network) => sum + network.partitions, 0));
+    const { sets, networks } = await retry(() => listNetworks("", signal), signal);
+    const sizes = [...sets.map((set) => set.count), ...networks.map((network) => network.partitions)];
+    this.#from = chooseStart(past, sizes.reduce((sum, size) => sum + size, 0));
     await this.#replay(past.notices, kinds, AbortSignal.any([signal, this.#recentOnly.signal]));
     if (signal.aborted) return;
 
@@ -96,7 +98,7 @@ function line(notices) {
 }
 
 /** @type {(notice: Notice) => boolean} An action on several partitions names their network instead. */
-const isAboutPartition = ({ type, subject }) => type.startsWith("partition_") && /^[^/\s]+\/\d+$/.test(subject);
+const isAboutPartition = ({ type, subject }) => type.startsWith("partition_") && subject.includes("/");
 
 /** @type {(notice: Notice) => HTMLElement} */
 const subject = (notice) => (isAboutPartition(notice) ? partitionLink(notice.subject) : el("strong", {}, notice.subject));

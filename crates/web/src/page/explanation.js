@@ -1,12 +1,13 @@
 // Why a partition is on its worker and not on another, and what holds it back.
 
+import { partitionLink } from "./addresses.js";
 import { call } from "./api.js";
 import { bytes, el, number, percent } from "./dom.js";
 import { fixedTable, optionalTable } from "./table.js";
 
 /** What the ownership policies do to partitions, and until when. */
 export const holdTable = () => optionalTable("Holds", [
-  { name: "Partition", value: (hold) => hold.partition },
+  { name: "Partition", value: (hold) => hold.partition, cell: (hold) => partitionLink(hold.partition) },
   { name: "Policy", value: (hold) => hold.policy },
   { name: "Time left", value: (hold) => (hold.until_ms ? `at most ${number(Math.ceil(hold.left_ms / 1_000))} s` : ""), isOptional: true },
   { name: "Effect", value: (hold) => hold.text, isProse: true },

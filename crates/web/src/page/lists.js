@@ -100,7 +100,7 @@ export async function history(place, signal) {
   const from = Math.max(oldest, revision - REVISIONS, 1);
   await follow("watch", { from_revision: Math.min(from, revision + 1), resync: true }, (step) => {
     const by = [step.account, step.label, step.reason].filter((it) => it).join(": ");
-    const changes = step.type === "changes" ? step.changes : [];
+    const changes = step.type === "changes" ? step.changes.slice(0, CHANGES) : [];
     rows.unshift(...changes.map((change) => {
       const held = valueText(change);
       return {

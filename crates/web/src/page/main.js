@@ -36,13 +36,15 @@ const firstStatus = followStatus();
 let shown = new AbortController();
 let isIntroduced = false;
 
-/** `#/network/NAME` selects a network, `#/partition/NAME/NUMBER` a partition, and `#/PATH` a view. A query may follow. */
+/** `#/network/NAME` selects a network, `#/partition/ID` a partition, and `#/PATH` a view. A query may follow. */
 function route() {
   const [address] = location.hash.slice(2).split("?");
-  const [path, name = "", index = ""] = address.split("/").map(decodeURIComponent);
+  const [path, name = "", ...rest] = address.split("/").map(decodeURIComponent);
+  // The name of a partition may contain slashes.
+  const id = `${name}/${rest.join("/")}`;
   const readsNetwork = (access) => access.scopes("networks").some((scope) => covers(scope, { name, isPrefix: false }));
   if (path === "network") return ["networks", name, network.bind(null, name), readsNetwork];
-  if (path === "partition") return ["partitions", `${name}/${index}`, partition.bind(null, `${name}/${index}`), readsNetwork];
+  if (path === "partition") return ["partitions", id, partition.bind(null, id), readsNetwork];
   return VIEWS.find((view) => view[0] === path) ?? VIEWS[0];
 }
 

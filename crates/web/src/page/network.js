@@ -29,7 +29,7 @@ export async function network(name, place, signal, access) {
   const { sets } = await waitForNetwork(name, title, signal);
   if (sets.length === 0) return dataflow(name, { title, place }, signal, access);
 
-  update(title, [el("h1", {}, name), el("span", { class: "soft" }, "Shard set")]);
+  update(title, [el("h1", {}, name), el("span", { class: "soft" }, sets[0].named ? "Named shard set" : "Shard set")]);
   return showPartitions(name, place, signal, access);
 }
 
@@ -51,7 +51,7 @@ async function waitForNetwork(name, title, signal) {
 }
 
 /** @type {(name: string) => HTMLElement[]} */
-const missing = (name) => [el("h1", {}, name), el("span", { class: "soft" }, "This network does not exist.")];
+const missing = (name) => [el("h1", {}, name), el("span", { class: "soft" }, "There is no shard set or network with this name.")];
 
 /**
  * @param {string} name

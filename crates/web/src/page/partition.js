@@ -16,7 +16,7 @@ import { Timeline } from "./timeline.js";
 const EXPLANATION_MS = 10_000;
 
 /**
- * @param {string} id Such as `carts/7`.
+ * @param {string} id Such as `carts/7` or `ingest/eu/acme`.
  * @param {HTMLElement} place
  * @param {AbortSignal} signal
  * @param {import("./access.js").Access} access
@@ -72,6 +72,7 @@ async function read(id, signal) {
 /** @param {{ route: any, record: any, load: any }} partition */
 function describe({ route, record, load }) {
   const { owner, shard_count: shardCount } = route;
+  const isShard = route.named || shardCount > 0;
   return facts({
     Owner: owner ? el("a", { href: partitionsAddress({ worker: owner.worker }) }, owner.worker) : "none",
     Address: owner?.address,
@@ -81,15 +82,14 @@ function describe({ route, record, load }) {
     "Given back by": route.failed_on,
     "Last error": route.error,
     "Standby error": route.standby_error,
-    [shardCount ? "Shard set" : "Network"]: networkLink(record.network),
+    [isShard ? "Shard set" : "Network"]: networkLink(record.network),
     Keys: shardCount && `CRC-32 modulo ${shardCount} is ${route.shards.join(" or ")}`,
     "Keys still in": route.served_by !== route.partition && route.served_by,
     "Observed load": load && percent(load.load_ppm),
     "Anti-affinity": record.apart.join(" "),
-    // A shard has these too, but only as the means by which its set is stored.
-    Resources: !shardCount && pairs(record.demand),
-    "Required labels": !shardCount && pairs(record.requires),
-    Processes: !shardCount && record.processes.join(", "),
+    Resources: !isShard && pairs(record.demand),
+    "Required labels": !isShard && pairs(record.requires),
+    Processes: !isShard && record.processes.join(", "),
   });
 }
 

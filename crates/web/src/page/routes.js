@@ -46,7 +46,7 @@ export class RouteList {
     key: (route) => route.partition, version: (route) => `${route.state} ${route.token}`, empty: "", hasTools: false, pageSize: 25,
   });
   #states = new Map(["", ...Object.keys(STATES)].map((state) => [state, this.#stateButton(state)]));
-  #keyField = this.#field("key", "Find the shard of a key");
+  #keyField = this.#field("key", "Find a shard by key or name");
   #workerButton = el("button", { title: "Show the partitions of all workers", onclick: () => this.select({ worker: "" }) });
   #extent = el("div", { class: "tools", id: "extent", role: "status" }, el("span", { class: "soft" }, "Loading…"));
 
@@ -132,15 +132,17 @@ export class RouteList {
 }
 
 /**
- * The route of a key in each shard set. The coordinator computes the hash.
+ * The route of a key in each shard set. In a named set, a key is the name of a shard. Otherwise the coordinator hashes it.
  * @param {NetworkCensus[]} census
  * @param {string} key
  * @param {AbortSignal} signal
  */
 async function findKey(census, key, signal) {
   const routes = [];
+  // Not every key is a valid name.
+  const orNone = (error) => ([400, 404].includes(error.status) ? { routes: [] } : Promise.reject(error));
   for (const { name } of census.filter((network) => network.isShardSet)) {
-    const found = await call("partition/list-routes", { network: name, key }, signal).catch(orIfMissing({ routes: [] }));
+    const found = await call("partition/list-routes", { network: name, key }, signal).catch(orNone);
     routes.push(...found.routes);
   }
   return { routes, hasMore: false };
@@ -179,7 +181,8 @@ async function scan(census, { state, worker, filter }, limit, signal) {
  * @param {{ shown: number, hasMore: boolean }} result
  */
 function describeExtent({ state, worker, filter, key }, counts, { shown, hasMore }) {
-  if (total(counts) === 0) return "No partitions. Create some with `quorate shards create NAME COUNT`.";
+  if (total(counts) === 0) return "No partitions. Create some with `quorate shards create NAME COUNT`, or `quorate shards add SET NAME`.";
+  if (key && shown === 0) return `No shard has the name “${key}”.`;
   if (key) return `The shard of the key “${key}”${shown > 1 ? " in each shard set" : ""}, regardless of the filters.`;
   if (!hasMore) return state || worker || filter ? `${number(shown)} of ${count(total(counts), "partition")} match.` : `${count(shown, "partition")}.`;
 

@@ -8,6 +8,7 @@ use quorate_core::{
     AllocationId, Connection, ConnectionId, ConnectionState, Filter, Key, KeyRange, Kind, Load,
     LoadId, Name, Network, Partition, PartitionId, Pool, Record, RecordValue, SessionId, Worker,
     cluster::setting::{SETTINGS, definition},
+    internal::shard_set::former,
     streams::view::{Grant, Path, Route},
 };
 use quorate_json::values::{PoolRow, PoolUse, WorkerRow};
@@ -190,6 +191,9 @@ impl RecordList for Networks {
 
     fn row(&self, name: &Name, records: &Records) -> Option<NetworkRow> {
         let Record::Network(found) = &records.get(&Key::network(name))?.value else { return None };
+        if former::of(name, &found.spec).is_some() {
+            return None;
+        }
         let range = KeyRange::in_network(Kind::Connection, name);
         let its = records.range((range.start(), Bound::Unbounded));
         let its = its.take_while(|(key, _)| range.contains(key));

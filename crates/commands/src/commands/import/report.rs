@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use quorate_core::internal::shell_word;
 use quorate_core::{
     Kind,
     internal::NETWORKS,
@@ -118,14 +119,6 @@ impl Report {
         let found = about_keys.into_iter().filter(|(keys, _)| *keys > 0);
         found.map(|(keys, what)| format!("copied {} {what}", count(keys, "key"))).collect()
     }
-}
-
-/// Quotes a path, if a shell would split or expand it.
-fn shell_word(text: &str) -> String {
-    if text.chars().all(|it| it.is_alphanumeric() || "/._-+:=@".contains(it)) {
-        return text.to_owned();
-    }
-    format!("'{}'", text.replace('\'', r"'\''"))
 }
 
 #[cfg(test)]

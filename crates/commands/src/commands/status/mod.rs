@@ -5,7 +5,7 @@ mod survey;
 use std::{collections::BTreeSet, time::Duration};
 
 use anyhow::Result;
-use quorate_client::MemberState;
+use quorate_client::{Consistency, MemberState};
 use tokio::time::{Instant, sleep};
 
 pub(crate) use self::survey::Survey;
@@ -13,7 +13,7 @@ use super::Context;
 use crate::{
     args::Status,
     failure::{Exit, Failure},
-    output::{cluster::StatusRow, note},
+    output::{cluster::StatusRow, note, text::count},
 };
 
 /// The polling interval of `--wait`.
@@ -58,8 +58,26 @@ pub(super) async fn run(context: &Context, args: &Status) -> Result<()> {
         Some(StatusRow { stall: Some(cause), .. }) => {
             Err(Failure::new(Exit::Unavailable, format!("no write can commit: {cause}")).into())
         }
-        Some(_) => Ok(()),
+        Some(_) => {
+            note_sets(context).await;
+            Ok(())
+        }
         None => Err(no_leader(&survey, &context.global.endpoints).into()),
+    }
+}
+
+/// Counts the shard sets that the caller may read, if there are any. A failure to read them says nothing about the quorum.
+async fn note_sets(context: &Context) {
+    if context.output.is_json() {
+        return;
+    }
+    let Ok(client) = context.client() else { return };
+    let Ok(found) = client.list_shard_sets().consistency(Consistency::Local).await else { return };
+    let sets = found.value;
+    if !sets.is_empty() {
+        let serving: u64 = sets.iter().map(|set| u64::from(set.serving)).sum();
+        let shards = count(sets.iter().map(|set| u64::from(set.count)).sum(), "shard");
+        note(&format!("{}: {serving} of {shards} served", count(sets.len() as u64, "shard set")));
     }
 }
 

@@ -1,0 +1,108 @@
+//! `shards add`, `remove` and `sync`: change which shards a named set has.
+
+use std::{
+    collections::BTreeSet,
+    fs::File,
+    io::{self, Read},
+    path::Path,
+};
+
+use anyhow::Result;
+use quorate_core::{Name, PartitionId};
+
+use super::list_file::{self, Lines};
+use crate::{
+    args::{ShardNames, ShardsSync},
+    context::Context,
+    explain::explain,
+    failure::Failure,
+    output::{note, shards::NamesRow, text},
+};
+
+/// The largest list. It has room for a full set of the longest names, in UTF-16.
+const LIST_MIB_MAX: u64 = 64;
+
+pub(super) async fn add(context: &Context, args: ShardNames) -> Result<()> {
+    check_names(&args)?;
+    let done = context.client()?.add_shards(&args.set, args.names).await;
+    let done = done.map_err(|error| context.explain(&error))?;
+    print(context, &NamesRow::new(&args.set, Some(done.revision()), done.value))
+}
+
+pub(super) async fn remove(context: &Context, args: ShardNames) -> Result<()> {
+    check_names(&args)?;
+    let ShardNames { set, names } = args;
+    let done = context.client()?.remove_shards(&set, &names).await;
+    let done = done.map_err(|error| context.explain(&error))?;
+
+    let removed: BTreeSet<&String> = done.value.removed.iter().collect();
+    for name in names.iter().filter(|name| !removed.contains(name)) {
+        note(&format!("warning: shard set {set} has no shard named {name:?}"));
+    }
+    print(context, &NamesRow::new(&set, Some(done.revision()), done.value))
+}
+
+pub(super) async fn sync(context: &Context, args: ShardsSync) -> Result<()> {
+    let ShardsSync { set, file, dry_run, force, verbatim } = args;
+    let lines = if verbatim { Lines::Verbatim } else { Lines::Checked };
+    let names = read_list(&set, &file, lines)?;
+
+    let mut call = context.client()?.sync_shards(&set, names);
+    if dry_run {
+        call = call.dry_run();
+    }
+    if force {
+        call = call.force();
+    }
+    let done = call.await.map_err(|error| {
+        let failure = explain(&error, &context.global.endpoints);
+        if error.field() != "force" {
+            return failure;
+        }
+        failure
+            .hint("nothing was changed; check that the list is complete, because a failed export often leaves an empty or partial one")
+            .hint("--dry-run --force lists what would be removed, and --force removes it")
+    })?;
+    let revision = (!dry_run).then(|| done.revision());
+    print(context, &NamesRow::new(&set, revision, done.value))
+}
+
+fn check_names(args: &ShardNames) -> Result<(), Failure> {
+    for name in &args.names {
+        if let Err(rule) = PartitionId::named(args.set.clone(), name) {
+            return Err(Failure::usage(format!("the name {:?} {rule}", text::shorten(name))));
+        }
+    }
+    Ok(())
+}
+
+fn read_list(set: &Name, file: &Path, lines: Lines) -> Result<BTreeSet<String>, Failure> {
+    let (source, bytes) = match file == Path::new("-") {
+        true => ("standard input".to_owned(), read_bounded(io::stdin())),
+        false => (file.display().to_string(), File::open(file).and_then(read_bounded)),
+    };
+    let bytes = bytes.map_err(|error| Failure::usage(format!("cannot read {source}: {error}")))?;
+
+    list_file::parse(set, bytes, lines).map_err(|bad| {
+        let failure = Failure::usage(format!("{source}, line {}: {}", bad.number, bad.cause))
+            .hint("nothing was changed; the list must be plain text with one name per line");
+        match bad.is_valid_name {
+            true => failure.hint("if the names really are like that, add --verbatim"),
+            false => failure,
+        }
+    })
+}
+
+fn read_bounded(source: impl Read) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    let mut source = source.take((LIST_MIB_MAX << 20) + 1);
+    source.read_to_end(&mut bytes)?;
+    if source.limit() == 0 {
+        return Err(io::Error::other(format!("a list has at most {LIST_MIB_MAX} MiB")));
+    }
+    Ok(bytes)
+}
+
+fn print(context: &Context, row: &NamesRow) -> Result<()> {
+    context.output.lines(&row.lines(), row)
+}
