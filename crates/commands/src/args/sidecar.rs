@@ -11,15 +11,17 @@ use super::{node::Logging, values};
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Sidecar {
-    /// Name of the network, or with --shards of the shard set
-    #[arg(value_name = "NETWORK", value_parser = values::name)]
+    /// Name of the shard set, or of a dataflow network
+    #[arg(value_name = "SET", value_parser = values::name)]
     pub(crate) network: Name,
-    /// Number of shards, 1 to 4096; the first worker creates the set
+    /// Create the set with this number of shards, 1 to 100000, unless it exists
     #[arg(long, value_name = "COUNT")]
     pub(crate) shards: Option<u32>,
-    /// Name of the worker [default in a shard set: its address]
-    #[arg(long, value_name = "NAME", value_parser = values::name,
-        required_unless_present_any = ["shards", "follow"])]
+    /// Create the set as a named set, unless it exists
+    #[arg(long, conflicts_with_all = ["shards", "resizable"])]
+    pub(crate) named: bool,
+    /// Name of the worker, which a network requires [default in a shard set: its address]
+    #[arg(long, value_name = "NAME", value_parser = values::name)]
     pub(crate) name: Option<Name>,
     /// Also send the owners of all partitions, for routing
     #[arg(long)]
@@ -27,7 +29,7 @@ pub(crate) struct Sidecar {
     /// Own nothing, and only send the owners
     #[arg(long, conflicts_with_all = ["name", "capacity", "labels", "warm_up", "restart_grace", "standbys"])]
     pub(crate) follow: bool,
-    /// Capacity, such as cpu=4,memory=8GiB; a shard needs cpu=1 [default: unlimited]
+    /// Capacity, such as shards=100, or for a network cpu=4,memory=8GiB [default: unlimited]
     #[arg(long, value_name = "RESOURCE=AMOUNT,...", value_parser = values::resources)]
     pub(crate) capacity: Option<Resources>,
     /// Labels of the worker, such as zone=a
@@ -50,16 +52,16 @@ pub(crate) struct Sidecar {
     #[arg(long, value_name = "DURATION", value_parser = values::duration)]
     pub(crate) load_timeout: Option<Duration>,
     /// For the whole shard set: how long a planned move waits for its target's `ready`
-    #[arg(long, value_name = "DURATION", requires = "shards", value_parser = values::duration)]
+    #[arg(long, value_name = "DURATION", value_parser = values::duration)]
     pub(crate) warm_up: Option<Duration>,
     /// For the whole shard set: how long shards wait, unserved, for a worker that restarts
-    #[arg(long, value_name = "DURATION", requires = "shards", value_parser = values::duration)]
+    #[arg(long, value_name = "DURATION", value_parser = values::duration)]
     pub(crate) restart_grace: Option<Duration>,
     /// For the whole shard set: how many other workers follow the owner of each shard, 0 to 4
-    #[arg(long, value_name = "COUNT", requires = "shards")]
+    #[arg(long, value_name = "COUNT")]
     pub(crate) standbys: Option<u32>,
     /// The program follows a resize: it takes the count from each event's "shards", and names saved state by "lineage"
-    #[arg(long, requires = "shards")]
+    #[arg(long)]
     pub(crate) resizable: bool,
     /// Program to run, with its arguments
     #[arg(value_name = "COMMAND", last = true, required = true)]
@@ -96,6 +98,9 @@ to standard error. It must flush each reply. By the "type" of the line:
   result     the response to your get or transaction with this "id"
   error      a line of yours was ignored; see "message"
 
+Events about a shard have its number in "shard". In a named set, they have "name" and "lineage"
+instead, and a partition that is removed from the set gets leaving.
+
 With "reports":true in started, it replies to each gained with serving or failed. With "links":true,
 it gets dial and hang_up. With "keeps_state":true, it gets overdue, suspended and resumed, and keeps
 its state through outages of the cluster. It may also send:
@@ -112,10 +117,11 @@ its state through outages of the cluster. It may also send:
 A program that does not reply in time is killed before its partitions are granted to another, even
 if the sidecar hangs or is killed. Ctrl-C and SIGTERM hand the partitions off; a second one kills.
 
-Exit code: 0 after a graceful stop; the program's if it exits; 1 if it had to be killed, or lost
-state that it could not save.
+Exit code: 0 after a graceful stop; the program's if it exits; 1 if it had to be killed, if it
+lost state that it could not save, or if its set was replaced by one that is divided differently.
 
 Examples:
   quorate sidecar carts --shards 64 --map -- node carts.mjs
   quorate sidecar carts --shards 64 --follow -- node gateway.mjs
+  quorate sidecar ingest --named -- node tenants.mjs
   quorate sidecar orders --name w1 --labels zone=a -- ./worker"#;

@@ -2,68 +2,99 @@
 
 use std::{sync::Arc, time::Duration};
 
-use quorate::{Error, ShardSet, internal};
+use anyhow::{Result, bail};
+use quorate::{Error, internal};
 use quorate_client::{
-    Client, ErrorKind, WorkerProfile,
+    Client, WorkerProfile,
     internal::{HolderOptions, RunLock},
 };
-use quorate_core::internal::shard_set;
+use quorate_core::internal::shard_set::{SHARDS, ShardSet};
 use quorate_platform::log;
 use tokio::{runtime::Handle, time::sleep};
 
 use super::{
-    protocol::Mode,
+    Context,
+    definition::Definition,
+    explain,
+    mode::Mode,
     worker::{Worker, is_transient},
 };
-use crate::args::Sidecar as Args;
+use crate::{args::Sidecar as Args, failure::Failure};
 
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
-/// Fails if the cluster is unreachable or contradicts the arguments. Returns the first and the present count of a set.
-pub(super) async fn check(client: &Client, args: &Args) -> Result<Option<(u32, u32)>, Error> {
-    let (network, mut counts) = (&args.network, args.shards.zip(args.shards));
-    let is_missing = match shard_set(client, args) {
-        Some(set) => {
-            let found = internal::counts(&set).await?;
-            counts = found.or(counts);
-            counts.map_or(Ok(()), |(first, present)| check_count(args, first, present))?;
-            found.is_none() && args.follow
+/// Returns what the program is to serve. Fails if the cluster is unreachable or contradicts the arguments.
+pub(super) async fn mode(
+    context: &Context,
+    client: &Client,
+    args: &Args,
+    found: &Definition,
+) -> Result<Mode> {
+    let name = &args.network;
+    let set = match found {
+        _ if args.shards.is_some() || args.named => {
+            Some(wanted_set(client, args).await.map_err(|error| explain(context, error))?)
         }
-        None => match client.get_network(network).await {
-            Ok(found) => {
-                if let Some(set) = shard_set::former::of(network, &found.value.network.value.spec) {
-                    let count = set.initial_count;
-                    let message = format!("{network} is a shard set: add --shards {count}");
-                    return Err(Error::Invalid(message));
-                }
-                if client
-                    .get_definition(network)
-                    .await
-                    .is_ok_and(|it| it.value.options.wait_for_grant)
-                {
-                    log::warn!(%network, "the sidecar does not apply wait_for_grant; to hold a lease, see `quorate pool run --help`");
-                }
-                false
-            }
-            Err(error) if error.kind() == ErrorKind::NotFound => true,
-            Err(error) => return Err(error.into()),
-        },
+        Definition::Set(set) => Some(set.clone()),
+        Definition::Network | Definition::Missing => None,
     };
-    if is_missing {
-        log::warn!(%network, "the network does not exist yet; waiting for it");
+    let mode = match set {
+        // A program hashes keys itself, so one that does not follow resizes can serve only a set that never had one.
+        Some(set) if set.is_resized && !args.resizable && !args.follow => {
+            bail!(Failure::rejected(format!(
+                "shard set {name} was resized to {} shards, so the program must follow that: see --resizable",
+                set.count
+            )));
+        }
+        Some(set) => Mode::Set { set, is_resizable: args.resizable },
+        None => {
+            check_for_network(args, found)?;
+            Mode::Network(name.clone())
+        }
+    };
+
+    let creates_it = matches!(mode, Mode::Set { .. }) && !args.follow;
+    if *found == Definition::Missing && !creates_it {
+        log::warn!(%name, "the set or network does not exist yet; waiting for it");
     }
-    Ok(counts)
+    if *found == Definition::Network
+        && client.get_definition(name).await.is_ok_and(|it| it.value.options.wait_for_grant)
+    {
+        log::warn!(network = %name, "the sidecar does not apply wait_for_grant; to hold a lease, see `quorate pool run --help`");
+    }
+    Ok(mode)
 }
 
-/// A program hashes keys itself, so one that does not follow resizes can serve only a set that never had one.
-fn check_count(args: &Args, first: u32, present: u32) -> Result<(), Error> {
-    if first == present || args.resizable || args.follow {
-        return Ok(());
+/// Returns the set that `--shards` or `--named` asks for, as it exists or will be created.
+async fn wanted_set(client: &Client, args: &Args) -> Result<ShardSet, Error> {
+    if let Some(found) = internal::find_set(&handle(client, args, args.shards)).await? {
+        return Ok(found);
     }
-    Err(Error::Invalid(format!(
-        "shard set {} was resized to {present} shards, so the program must follow that: see --resizable",
-        args.network
-    )))
+    let name = args.network.as_str();
+    let wanted = args.shards.map_or_else(|| ShardSet::named(name), |n| ShardSet::new(name, n));
+    wanted.map_err(|rejection| Error::Invalid(rejection.message))
+}
+
+/// Checks that the arguments suit a dataflow network.
+fn check_for_network(args: &Args, found: &Definition) -> Result<(), Failure> {
+    let name = &args.network;
+    let set_flags = [
+        ("--warm-up", args.warm_up.is_some()),
+        ("--restart-grace", args.restart_grace.is_some()),
+        ("--standbys", args.standbys.is_some()),
+        ("--resizable", args.resizable),
+    ];
+    let fault = match set_flags.into_iter().find(|(_, is_given)| *is_given) {
+        Some((flag, _)) => format!("{flag} is only for shard sets"),
+        None if args.name.is_none() && !args.follow => "its worker needs --name".to_owned(),
+        None => return Ok(()),
+    };
+    Err(match found {
+        Definition::Missing => Failure::usage(format!("there is no shard set {name}")).hint(
+            format!("create it with --shards COUNT or --named. If it is to be a dataflow network, {fault}"),
+        ),
+        _ => Failure::usage(format!("{name} is a dataflow network, and {fault}")),
+    })
 }
 
 /// Takes the lock that proves the death of this run, and ends the sessions of earlier runs that are dead.
@@ -80,35 +111,57 @@ pub(super) async fn lock(client: &Client, args: &Args) -> Option<Arc<RunLock>> {
 pub(super) async fn worker(
     client: &Client,
     args: &Args,
+    mut mode: Mode,
     address: String,
     options: HolderOptions,
 ) -> Result<Worker, Error> {
-    let (name, mut profile, mode) = if let Some(set) = shard_set(client, args) {
-        let ((name, profile), first, _) = loop {
-            match internal::enroll(&set, &address, args.standbys).await {
-                Err(Error::Call(error)) if is_transient(&error) => {
-                    log::warn!(%error, "cannot join the shard set; retrying");
-                    sleep(RETRY_AFTER).await;
+    let (name, mut profile) = match &mut mode {
+        Mode::Set { set, .. } => {
+            let count = args.shards.or((!set.is_named).then_some(set.initial_count));
+            let handle = handle(client, args, count);
+            let (worker, found, _) = loop {
+                match internal::enroll(&handle, &address, args.standbys).await {
+                    Err(Error::Call(error)) if is_transient(&error) => {
+                        log::warn!(%error, "cannot join the shard set; retrying");
+                        sleep(RETRY_AFTER).await;
+                    }
+                    enrolled => break enrolled?,
                 }
-                enrolled => break enrolled?,
-            }
-        };
-        (name, profile, Mode::ShardSet(args.resizable.then_some(first)))
-    } else {
-        let name = args.name.clone().expect("the parser requires --name without --shards");
-        let profile = WorkerProfile { address, ..WorkerProfile::default() };
-        (name, profile.serving([&args.network]), Mode::Network)
+            };
+            *set = found;
+            worker
+        }
+        Mode::Network(network) => {
+            let name = args.name.clone().expect("`check_for_network` requires --name");
+            let profile = WorkerProfile { address, ..WorkerProfile::default() };
+            (name, profile.serving([&*network]))
+        }
     };
-    profile.capacity = args.capacity.clone().unwrap_or_default();
+
+    // A set's registration has the capacity in shards already, in the unit that all releases know.
+    let is_set = matches!(mode, Mode::Set { .. });
+    for (resource, amount) in args.capacity.iter().flat_map(|capacity| capacity.iter()) {
+        if !is_set || resource.as_str() != SHARDS {
+            profile.capacity.set(resource.clone(), amount);
+        }
+    }
     profile.labels = args.labels.iter().cloned().chain(profile.labels).collect();
     Ok(Worker::new(client, &name, profile, args.ttl, mode, options))
 }
 
-fn shard_set(client: &Client, args: &Args) -> Option<ShardSet> {
+/// Returns the library's handle of a set of `count` shards, or of a named one.
+fn handle(client: &Client, args: &Args, count: Option<u32>) -> quorate::ShardSet {
     let client = internal::from_raw(client.clone(), Handle::current()).with_session_ttl(args.ttl);
-    let mut set = client.shards(args.network.as_str(), args.shards?);
+    let mut set = match count {
+        Some(count) => client.shards(args.network.as_str(), count),
+        None => client.named_shards(args.network.as_str()),
+    };
     if let Some(name) = &args.name {
         set = set.identity(name.as_str());
+    }
+    let mut capacity = args.capacity.iter().flat_map(|capacity| capacity.iter());
+    if let Some((_, shards)) = capacity.find(|(resource, _)| resource.as_str() == SHARDS) {
+        set = set.capacity(u32::try_from(shards).unwrap_or(u32::MAX));
     }
     if let Some(timeout) = args.warm_up {
         set = set.warm_up(timeout);
@@ -116,5 +169,5 @@ fn shard_set(client: &Client, args: &Args) -> Option<ShardSet> {
     if let Some(grace) = args.restart_grace {
         set = set.restart_grace(grace);
     }
-    Some(if args.resizable { set.resizable() } else { set })
+    if args.resizable { set.resizable() } else { set }
 }

@@ -10,9 +10,12 @@
 //!
 //! The sidecar ends with its program. Restarting both is left to the service manager.
 
+mod definition;
 mod former_owners;
 mod join;
 mod links;
+mod mode;
+mod owners;
 mod program;
 mod protocol;
 mod store;
@@ -25,7 +28,6 @@ use futures::{
     FutureExt as _,
     future::{LocalBoxFuture, OptionFuture},
 };
-use quorate::internal::OwnerMap;
 use quorate_client::{
     Client,
     internal::{HolderOptions, RunLock, when_some},
@@ -36,10 +38,13 @@ use rustix::process::Signal;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use self::{
+    definition::{Definition, DefinitionWatch},
     former_owners::FormerOwners,
     links::Links,
+    mode::Mode,
+    owners::OwnerMap,
     program::{Activity, Program},
-    protocol::{Event, Reply, Request, partition_id},
+    protocol::{Event, Reply, Request},
     store::{Call, Store},
     worker::{Worker, idle_deadline},
 };
@@ -66,15 +71,16 @@ pub(super) async fn run(context: &Context, args: Args) -> Result<ExitCode> {
     let filter = args.logging.log.as_deref().unwrap_or("warn");
     logging::install(filter, args.logging.log_format.unwrap_or(LogFormat::Text))?;
     let client = context.client()?;
-    let (first, shards) =
-        join::check(&client, &args).await.map_err(|error| explain(context, error))?.unzip();
+    let definition = DefinitionWatch::open(&client, &args.network).await;
+    let definition = definition.map_err(|error| context.explain(&error))?;
+    let mode = join::mode(context, &client, &args, definition.current()).await?;
     let lock = join::lock(&client, &args).await;
     let store = context.client_of(context.client_config().with_exactly_once());
-    let store = Store::new(store.map_err(|it| context.explain(&it))?, args.network.clone());
-    let map = (args.map || args.follow).then(|| OwnerMap::open(&client, &args.network, first));
-    let mut map = OptionFuture::from(map).await.transpose().map_err(|it| explain(context, it))?;
+    let store = Store::new(store.map_err(|it| context.explain(&it))?, mode.clone());
+    let map = (args.map || args.follow).then(|| OwnerMap::open(&client, &mode));
+    let mut map = OptionFuture::from(map).await.transpose().map_err(|it| context.explain(&it))?;
     // A shard is split only after its owner has released it.
-    let owns_processes = args.shards.is_none() && !args.follow;
+    let owns_processes = matches!(mode, Mode::Network(_)) && !args.follow;
     let former_owners = owns_processes.then(|| FormerOwners::open(&client, &args.network));
     let former_owners = OptionFuture::from(former_owners).await.transpose();
     let former_owners = former_owners.map_err(|error| explain(context, error))?;
@@ -83,15 +89,22 @@ pub(super) async fn run(context: &Context, args: Args) -> Result<ExitCode> {
     ignore_hangup().context("cannot handle signals")?;
     let until = if args.follow { NEVER } else { idle_deadline(args.ttl) };
     let mut program = Program::start(&args.command, until).await?;
-    program.send(&Event::Start { network: args.network.to_string(), shards });
-    if let Some(map) = &mut map {
-        program.send(&Event::map(map.take(), map.count()));
+    program.send(&Event::Start {
+        network: args.network.to_string(),
+        shards: mode.count(),
+        named: mode.is_named(),
+    });
+    if let Some(first) = map.as_mut().and_then(OwnerMap::take) {
+        program.send(&first);
     }
     let mut sidecar = Sidecar {
         context,
         args: &args,
         client: &client,
         program,
+        mode,
+        definition: (!args.follow).then_some(definition),
+        conflict: None,
         map,
         former_owners,
         store,
@@ -113,6 +126,11 @@ struct Sidecar<'a> {
     args: &'a Args,
     client: &'a Client,
     program: Program,
+    mode: Mode,
+    /// Only a worker needs it. The map follows whatever has the name.
+    definition: Option<DefinitionWatch>,
+    /// Why the sidecar stops, if its set was replaced by one that the program cannot serve.
+    conflict: Option<String>,
     map: Option<OwnerMap>,
     former_owners: Option<FormerOwners>,
     store: Store,
@@ -168,11 +186,13 @@ impl Sidecar<'_> {
                     self.joining = None;
                     let worker = self.worker.insert(joined.map_err(|error| explain(self.context, error))?);
                     self.links = self.wants_links.then(|| Links::new(self.client, &worker.name));
+                    self.stop_on_conflict();
                 }
                 advanced = when_some(self.worker.as_mut().map(Worker::advance)) => {
                     advanced.map_err(|error| self.context.explain(&error))?;
                 }
                 result = self.store.next(), if takes_results => self.program.send(&result),
+                () = when_some(self.definition.as_mut().map(DefinitionWatch::changed)) => self.stop_on_conflict(),
                 () = when_some(self.map.as_mut().map(OwnerMap::changed)) => {}
                 () = when_some(self.former_owners.as_mut().map(FormerOwners::changed)) => {}
                 () = when_some(self.links.as_mut().map(Links::changed)) => {}
@@ -190,9 +210,29 @@ impl Sidecar<'_> {
         Ok(End::HandedOff)
     }
 
+    /// Starts a graceful stop if the worker can never get a partition again.
+    fn stop_on_conflict(&mut self) {
+        if let Some((worker, definition)) = self.worker.as_mut().zip(self.definition.as_ref())
+            && !self.is_stopping
+            && let Some(conflict) = worker.mode.conflict(definition.current())
+        {
+            self.conflict = Some(conflict);
+            self.is_stopping = true;
+            worker.holder.stop();
+        }
+    }
+
+    /// Returns whether the program is able to serve. It is not while its set does not exist.
+    fn is_ready(&self) -> bool {
+        let definition = self.definition.as_ref().map(DefinitionWatch::current);
+        let lacks_set =
+            matches!((&self.mode, definition), (Mode::Set { .. }, Some(Definition::Missing)));
+        !lacks_set && self.worker.as_ref().is_some_and(|worker| worker.holder.lifecycle.is_ready())
+    }
+
     /// Ends the program and leaves the cluster.
     async fn finish(self, end: Result<End>, stop: &mut StopSignal) -> Result<ExitCode> {
-        let Self { args, mut program, mut worker, is_stopping, .. } = self;
+        let Self { args, mut program, mut worker, conflict, is_stopping, .. } = self;
         let (has_failed, may_run) = match &end {
             Ok(End::HandedOff) => (false, false),
             Ok(End::Exited(how)) => (!matches!(how, How::Exit(0)), false),
@@ -205,7 +245,7 @@ impl Sidecar<'_> {
             log::error!("the program's exit is not confirmed; letting the session expire");
             worker.take().into_iter().for_each(|it| it.holder.abandon());
         }
-        let loss = worker.as_mut().and_then(|it| it.loss.take());
+        let failure = conflict.or(worker.as_mut().and_then(|it| it.loss.take()));
         let exit = async {
             match end? {
                 End::Exited(how) => {
@@ -218,7 +258,7 @@ impl Sidecar<'_> {
             tokio::select! {
                 ended = program.terminate(args.step_timeout()) => {
                     ended?;
-                    loss.map_or(Ok(ExitCode::SUCCESS), |it| Err(Failure::rejected(it).into()))
+                    failure.map_or(Ok(ExitCode::SUCCESS), |it| Err(Failure::rejected(it).into()))
                 }
                 signal = stop.requested() => {
                     program.end(Signal::KILL, args.ttl).await;
@@ -241,9 +281,10 @@ impl Sidecar<'_> {
             None => self.program.extend(idle_deadline(self.args.ttl)),
         }
         // Changes of the map and the links are coalesced while the program is behind.
-        let owners = self.map.as_mut().filter(|_| self.program.is_flushed()).map(OwnerMap::take);
-        if let Some(owners) = owners.filter(|it| !it.is_empty()) {
-            self.program.send(&Event::map(owners, self.map.as_ref().and_then(OwnerMap::count)));
+        if self.program.is_flushed()
+            && let Some(changes) = self.map.as_mut().and_then(OwnerMap::take)
+        {
+            self.program.send(&changes);
         }
         if let Some(links) = self.links.as_mut().filter(|_| self.program.is_flushed()) {
             let session = self.worker.as_ref().and_then(|it| it.holder.session());
@@ -268,11 +309,8 @@ impl Sidecar<'_> {
                 return Err(overdue("`pong`", pong_timeout, "--pong-timeout"));
             }
             Probe::Replied(at) if at.elapsed() > ttl.min(pong_timeout) / PINGS_PER_TIMEOUT => {
-                let worker = self.worker.as_ref();
-                self.program.send(&Event::Ping {
-                    ready: worker.is_some_and(|it| it.holder.lifecycle.is_ready()),
-                    deadline_ms: worker.and_then(Worker::valid_until_ms),
-                });
+                let deadline_ms = self.worker.as_ref().and_then(Worker::valid_until_ms);
+                self.program.send(&Event::Ping { ready: self.is_ready(), deadline_ms });
                 self.probe = Probe::Pinged(Instant::now());
             }
             _ => {}
@@ -299,7 +337,7 @@ impl Sidecar<'_> {
 
     fn apply(&mut self, reply: Reply, bytes: usize) -> Result<(), String> {
         let (args, now) = (self.args, Instant::now());
-        let id = |text: &str| partition_id(&args.network, text);
+        let id = |text: &str| self.mode.partition_id(text);
         let is_answer = matches!(
             reply,
             Reply::Ready { .. }
@@ -329,7 +367,8 @@ impl Sidecar<'_> {
                         "--load-timeout has no effect without \"reports\":true in `started`"
                     );
                 }
-                self.joining = Some(Box::pin(join::worker(self.client, args, address, options)));
+                let joining = join::worker(self.client, args, self.mode.clone(), address, options);
+                self.joining = Some(Box::pin(joining));
                 self.probe = Probe::Replied(now);
             }
             (Reply::Started { .. }, Probe::Off, _) => {}

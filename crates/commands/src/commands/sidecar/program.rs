@@ -20,8 +20,8 @@ use tokio::{
 use super::protocol::{Event, LINE_BYTES_MAX};
 use crate::failure::Failure;
 
-/// The most input that the program may leave unread.
-const UNREAD_BYTES_MAX: usize = 64 << 20;
+/// The most input that the program may leave unread. A map and a `gained` for each partition of the largest set fit in it.
+const UNREAD_BYTES_MAX: usize = 256 << 20;
 /// Smaller extensions of the deadline are not worth a message to the supervisor.
 const EXTENSION_MIN: Duration = Duration::from_millis(10);
 

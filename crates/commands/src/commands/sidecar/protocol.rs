@@ -2,16 +2,15 @@
 //!
 //! Both sides ignore unknown fields, so a reply may be its event with another `type`.
 
-use quorate::internal::{PartitionOwner, shard_number};
 use quorate_client::{
     IncomingPartition,
     internal::{following, incoming_counts},
 };
-use quorate_core::{
-    Epoch, Name, PartitionId, PlacedProcess, RestoreEpoch, Revision, internal::shard_set::lineage,
-};
+use quorate_core::{Epoch, PartitionId, PlacedProcess, RestoreEpoch, Revision};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
+
+use super::mode::Mode;
 
 /// The maximum length of a program's line.
 pub(super) const LINE_BYTES_MAX: usize = 1 << 20;
@@ -23,6 +22,8 @@ pub(super) enum Event {
     Start {
         network: String,
         shards: Option<u32>,
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        named: bool,
     },
     Ping {
         ready: bool,
@@ -72,16 +73,7 @@ pub(super) struct Subject {
     #[serde(flatten)]
     content: Content,
     #[serde(flatten)]
-    keys: Option<Keys>,
-    #[serde(flatten)]
     following: Option<Following>,
-}
-
-/// What a resizable program is told of a shard.
-#[derive(Debug, Clone, Serialize)]
-struct Keys {
-    shards: u32,
-    lineage: Vec<String>,
 }
 
 /// What a standby is told.
@@ -92,10 +84,12 @@ struct Following {
 }
 
 #[derive(Debug, Clone, Serialize)]
-#[serde(rename_all = "snake_case")]
+#[serde(untagged)]
 enum Content {
-    Shard(Option<u32>),
-    Processes(Vec<Process>),
+    Shard { shard: u32 },
+    ResizableShard { shard: u32, shards: u32, lineage: Vec<String> },
+    Named { name: String, lineage: Vec<String> },
+    Processes { processes: Vec<Process> },
 }
 
 #[derive(Debug, Clone, Serialize)]
@@ -104,79 +98,70 @@ struct Process {
     parallelism: u32,
 }
 
-/// Whether partitions are described by their shard or by their processes.
-#[derive(Debug, Clone, Copy)]
-pub(super) enum Mode {
-    /// With the first count, for a resizable program.
-    ShardSet(Option<u32>),
-    Network,
-}
-
-impl Mode {
-    pub(super) fn subject(
-        self,
+impl Subject {
+    /// Describes a partition. `counts` are those that its set has had, if it was resized.
+    pub(super) fn new(
+        mode: &Mode,
         id: &PartitionId,
         epoch: Option<Epoch>,
         processes: &[PlacedProcess],
         counts: &[u32],
-    ) -> Subject {
+    ) -> Self {
         let process =
             |it: &PlacedProcess| Process { id: it.id.to_string(), parallelism: it.parallelism };
-        let content = match self {
-            Self::ShardSet(_) => Content::Shard(shard_number(processes)),
-            Self::Network => Content::Processes(processes.iter().map(process).collect()),
+        let content = match mode {
+            Mode::Network(_) => {
+                Content::Processes { processes: processes.iter().map(process).collect() }
+            }
+            Mode::Set { set, .. } if set.is_named => {
+                Content::Named { name: id.name().into_owned(), lineage: set.lineage(id, counts) }
+            }
+            Mode::Set { is_resizable: false, .. } => Content::Shard { shard: id.index() },
+            Mode::Set { set, .. } => Content::ResizableShard {
+                shard: id.index(),
+                shards: counts.last().copied().unwrap_or(set.initial_count),
+                lineage: set.lineage(id, counts),
+            },
         };
-        let keys = match (self, &content) {
-            (Self::ShardSet(Some(first)), Content::Shard(Some(number))) => Some(Keys {
-                shards: counts.last().copied().unwrap_or(first),
-                lineage: lineage(*number, counts),
-            }),
-            _ => None,
-        };
-        Subject {
+        Self {
             partition: id.to_string(),
             epoch: epoch.map(|it| it.to_string()),
             token: epoch.map(Epoch::token),
             content,
-            keys,
             following: None,
         }
     }
 
-    pub(super) fn incoming(self, it: &IncomingPartition) -> Subject {
+    pub(super) fn incoming(mode: &Mode, it: &IncomingPartition) -> Self {
         let following = following(it)
             .map(|it| Following { standby: it.since.to_string(), owner: it.owner.clone() });
-        Subject { following, ..self.subject(it.id(), None, it.processes(), incoming_counts(it)) }
+        Self { following, ..Self::new(mode, it.id(), None, it.processes(), incoming_counts(it)) }
     }
 }
 
 /// An entry of the map.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(super) struct Owner {
-    partition: String,
+    pub(super) partition: String,
     #[serde(skip_serializing_if = "Option::is_none")]
-    shard: Option<u32>,
-    worker: Option<String>,
-    address: Option<String>,
+    pub(super) shard: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) name: Option<String>,
+    pub(super) worker: Option<String>,
+    pub(super) address: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    standbys: Vec<Value>,
+    pub(super) standbys: Vec<StandbyEntry>,
+    /// Whether its named set no longer has it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) removed: bool,
 }
 
-impl Event {
-    pub(super) fn map(owners: Vec<PartitionOwner>, shards: Option<u32>) -> Self {
-        let entry = |it: PartitionOwner| {
-            let (worker, address) = it.worker.map(|(name, at)| (name.to_string(), at)).unzip();
-            let standbys = it.standbys.iter().map(|it| json!({ "worker": it.worker, "address": it.address, "ready": it.is_ready })).collect();
-            Owner {
-                partition: it.partition.to_string(),
-                shard: it.shard,
-                worker,
-                address,
-                standbys,
-            }
-        };
-        Self::Map { shards, owners: owners.into_iter().map(entry).collect() }
-    }
+/// A standby in an entry of the map.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub(super) struct StandbyEntry {
+    pub(super) worker: String,
+    pub(super) address: String,
+    pub(super) ready: bool,
 }
 
 /// A line from the program.
@@ -299,12 +284,4 @@ impl Reply {
 pub(super) fn parse_epoch(text: &str) -> Result<Epoch, String> {
     Epoch::parse(text)
         .ok_or_else(|| "`epoch` must be that of the event, such as \"0.74\"".to_owned())
-}
-
-/// Parses the id of one of the network's partitions.
-pub(super) fn partition_id(network: &Name, text: &str) -> Result<PartitionId, String> {
-    let index =
-        text.strip_prefix(network.as_str()).and_then(|it| it.strip_prefix('/')?.parse().ok());
-    let id = index.map(|index| PartitionId::new(network.clone(), index));
-    id.ok_or_else(|| format!("`partition` must be that of an event, such as \"{network}/0\""))
 }

@@ -9,7 +9,7 @@ use std::{
 
 use prost::Message as _;
 use quorate_client::{Client, Error, OwnedPartition, internal::Lifecycle};
-use quorate_core::{Epoch, Name, PartitionId, Record, Transaction};
+use quorate_core::{Epoch, PartitionId, Record, Transaction};
 use quorate_json::{
     bytes_field::VALUE,
     messages::{Method, Methods},
@@ -26,12 +26,17 @@ use tokio::{
     task::JoinSet,
 };
 
-use super::protocol::{Event, Request, parse_epoch, partition_id};
+use super::{
+    mode::Mode,
+    protocol::{Event, Request, parse_epoch},
+};
 
-/// The most requests in flight: one for each shard of the largest set.
-const SLOTS: usize = 4_096;
+/// The most requests that run, or whose results wait for the program. Further ones are queued.
+const RUNNING_MAX: usize = 4_096;
+/// The most requests in flight, queued ones included: more than one for each partition of the largest set.
+const SLOTS: usize = 128 << 10;
 /// A longer line takes further slots, which bounds the memory of all requests.
-const BYTES_PER_SLOT: usize = 16 << 10;
+const BYTES_PER_SLOT: usize = 512;
 
 static TRANSACTION: LazyLock<Method> = LazyLock::new(|| {
     Methods::default().get("store/transaction").expect("the API has this method").clone()
@@ -47,15 +52,23 @@ pub(super) enum Call {
 /// The requests in flight. Dropping it abandons them.
 pub(super) struct Store {
     client: Client,
-    network: Name,
+    mode: Mode,
     slots: Arc<Semaphore>,
-    running: JoinSet<(Event, OwnedSemaphorePermit)>,
+    turns: Arc<Semaphore>,
+    /// A request keeps its slots and its turn until its result is taken.
+    running: JoinSet<(Event, [OwnedSemaphorePermit; 2])>,
 }
 
 impl Store {
     /// Takes a client that applies each write at most once, and so retries it.
-    pub(super) fn new(client: Client, network: Name) -> Self {
-        Self { client, network, slots: Arc::new(Semaphore::new(SLOTS)), running: JoinSet::new() }
+    pub(super) fn new(client: Client, mode: Mode) -> Self {
+        Self {
+            client,
+            mode,
+            slots: Arc::new(Semaphore::new(SLOTS)),
+            turns: Arc::new(Semaphore::new(RUNNING_MAX)),
+            running: JoinSet::new(),
+        }
     }
 
     /// Starts the request of a line with this many bytes. Returns its result if it is refused.
@@ -72,12 +85,15 @@ impl Store {
             Err(Failed(fields)) => return Some(Event::Result { id, fields }),
         };
         let client = self.client.clone();
+        let turns = self.turns.clone();
         self.running.spawn(async move {
+            let turn = turns.acquire_owned().await.expect("the semaphore is never closed");
+            // Boxed, so that a queued request is small.
             let result = match call {
-                Call::Get => get(&client, &partition, fields).await,
-                Call::Transaction => transact(&client, &partition, fields).await,
+                Call::Get => Box::pin(get(&client, &partition, fields)).await,
+                Call::Transaction => Box::pin(transact(&client, &partition, fields)).await,
             };
-            (Event::Result { id, fields: result.unwrap_or_else(|it| it.0) }, slots)
+            (Event::Result { id, fields: result.unwrap_or_else(|it| it.0) }, [slots, turn])
         });
         None
     }
@@ -97,11 +113,10 @@ impl Store {
         lifecycle: Option<&Lifecycle>,
     ) -> Result<OwnedPartition, Failed> {
         let [partition, epoch, token, ..] =
-            ["partition", "epoch", "token", "shard", "shards", "lineage", "processes"]
+            ["partition", "epoch", "token", "shard", "shards", "name", "lineage", "processes"]
                 .map(|it| fields.remove(it).unwrap_or_default());
         let invalid = |message: String| Failed::refused(Reason::InvalidField, &message);
-        let id =
-            partition_id(&self.network, partition.as_str().unwrap_or_default()).map_err(invalid)?;
+        let id = self.mode.partition_id(partition.as_str().unwrap_or_default()).map_err(invalid)?;
         let epoch = match token.as_i64() {
             Some(token) if epoch.is_null() => {
                 let held = lifecycle.and_then(|it| it.epoch_of(&id));
@@ -219,9 +234,12 @@ mod tests {
     #[tokio::test(crate = "simulated")]
     async fn a_result_survives_cancellation() {
         let cluster = SimCluster::serving(1).await;
-        let mut store = Store::new(cluster.client(), name("n"));
-        let slot = store.slots.clone().try_acquire_owned().unwrap();
-        store.running.spawn(async { (Event::Result { id: json!(7), fields: Value::Null }, slot) });
+        let mut store = Store::new(cluster.client(), Mode::Network(name("n")));
+        let permits =
+            [&store.slots, &store.turns].map(|it| it.clone().try_acquire_owned().unwrap());
+        store
+            .running
+            .spawn(async { (Event::Result { id: json!(7), fields: Value::Null }, permits) });
 
         let event = cancelling("the result", async || store.next().await).await;
         assert!(matches!(event, Event::Result { id, .. } if id == 7));

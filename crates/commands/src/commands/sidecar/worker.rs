@@ -27,9 +27,13 @@ use tokio::time::{Instant, timeout};
 
 use super::{
     former_owners::FormerOwners,
+    mode::Mode,
     program::Program,
-    protocol::{Event, Mode},
+    protocol::{Event, Subject},
 };
+
+/// The error with which a merged partition is given back.
+const MERGED: &str = "it was merged or split, but a partition of a set must be exactly one shard";
 
 /// Returns the deadline of a program without a session: a little less than a new session gives.
 pub(super) fn idle_deadline(ttl: Duration) -> Duration {
@@ -40,7 +44,7 @@ pub(super) fn idle_deadline(ttl: Duration) -> Duration {
 pub(super) struct Worker {
     pub(super) holder: Holder,
     pub(super) name: Name,
-    mode: Mode,
+    pub(super) mode: Mode,
     ttl: Duration,
     keeps_state: bool,
     /// Whether the program's last such event is `suspended`, and not `resumed`.
@@ -101,8 +105,12 @@ impl Worker {
             |partition: &OwnedPartition| former_owners.is_none_or(|it| it.have_stopped(partition));
         while let Some(directive) = self.holder.directive() {
             let event = match directive {
-                Directive::Prepare(it) => Some(Event::Prepare(self.mode.incoming(&it))),
-                Directive::Cancel(it) => Some(Event::Cancelled(self.mode.incoming(&it))),
+                Directive::Prepare(it) if self.mode.is_merged(it.id(), it.processes()) => {
+                    self.holder.lifecycle.preload_failed(it.id(), MERGED);
+                    None
+                }
+                Directive::Prepare(it) => Some(Event::Prepare(Subject::incoming(&self.mode, &it))),
+                Directive::Cancel(it) => Some(Event::Cancelled(Subject::incoming(&self.mode, &it))),
                 Directive::Own(it, _, Step::Load | Step::Resume) if !may_start(&it) => {
                     self.waiting.insert(it.id().clone(), it);
                     None
@@ -186,6 +194,25 @@ impl Worker {
         Ok(None)
     }
 
+    /// Gives a merged partition back. Returns whether the program must be told of the step, to stop the shard that it had.
+    fn refuse_merged(&mut self, id: &PartitionId, epoch: Epoch, step: &Step) -> bool {
+        let is_known = self.latest.contains_key(id);
+        let lifecycle = &mut self.holder.lifecycle;
+        let now = Instant::now();
+        if matches!(step, Step::Load | Step::Resume) {
+            // A handoff saves only what is loaded.
+            if is_known && lifecycle.is_loaded(id) {
+                lifecycle.loaded(id, epoch, now);
+            }
+            lifecycle.give_back(id, epoch, MERGED, now);
+            return false;
+        }
+        if !is_known {
+            lifecycle.stopped(id, epoch, now);
+        }
+        is_known
+    }
+
     fn event(
         &mut self,
         partition: &OwnedPartition,
@@ -193,6 +220,10 @@ impl Worker {
         step: &Step,
     ) -> Result<Option<Event>, (PartitionId, Epoch)> {
         let id = partition.id();
+        if self.mode.is_merged(id, partition.processes()) && !self.refuse_merged(id, epoch, step) {
+            return Ok(None);
+        }
+
         let latest = self.latest.entry(id.clone()).or_default();
         latest.0 = epoch;
         latest.1.into_iter().for_each(|load| self.loads.set(partition, load));
@@ -223,7 +254,8 @@ impl Worker {
             Step::Interrupt => return Ok(None),
             Step::Overdue(_) => return Err((id.clone(), epoch)),
         };
-        Ok(Some(event(self.mode.subject(
+        Ok(Some(event(Subject::new(
+            &self.mode,
             id,
             Some(epoch),
             partition.processes(),
@@ -392,7 +424,8 @@ mod tests {
         let options = HolderOptions::default();
         let profile = WorkerProfile { address: "w:7400".into(), ..WorkerProfile::default() };
         let ttl = Duration::from_secs(10);
-        let mut worker = Worker::new(&client, &name("w"), profile, ttl, Mode::Network, options);
+        let mode = Mode::Network(name("n"));
+        let mut worker = Worker::new(&client, &name("w"), profile, ttl, mode, options);
         while !worker.holder.lifecycle.holds_any() {
             cancelling("a grant", async || worker.advance().await).await.unwrap();
         }

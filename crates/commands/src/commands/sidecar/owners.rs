@@ -1,0 +1,136 @@
+//! Follows the owners of the partitions of a set or network, for the `map` events.
+//!
+//! The routes describe themselves, so the map also follows a set that is created again. Changes are coalesced until they are
+//! taken. Memory is bounded by the number of partitions, and the work by the number of changes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate::internal::LiveMirror;
+use quorate_client::{
+    Client, Error,
+    internal::{LogLimit, view_filter},
+};
+use quorate_core::{
+    Key, Kind, RecordValue as _,
+    streams::view::{Route, RouteState},
+};
+use quorate_platform::log;
+
+use super::{
+    mode::Mode,
+    protocol::{Event, Owner, StandbyEntry},
+};
+
+/// The routes, and what the program knows of them.
+pub(super) struct OwnerMap {
+    routes: LiveMirror,
+    /// The number of shards of a hashed set. It stays while the set does not exist.
+    count: Option<u32>,
+    /// The entries that the program has, or `None` before its first map.
+    sent: Option<BTreeMap<Key, Owner>>,
+    dirty: BTreeSet<Key>,
+    log: LogLimit,
+}
+
+impl OwnerMap {
+    /// Loads the routes. The set or network need not exist yet.
+    pub(super) async fn open(client: &Client, mode: &Mode) -> Result<Self, Error> {
+        let routes = LiveMirror::open(client, view_filter(Kind::Route, Some(mode.name()))).await?;
+        let dirty = routes.keys().cloned().collect();
+        Ok(Self { routes, count: mode.count(), sent: None, dirty, log: LogLimit::default() })
+    }
+
+    /// Waits until the map may have changed. Logs and retries failures. Cancel safe.
+    pub(super) async fn changed(&mut self) {
+        match self.routes.next().await {
+            Ok(changed) => self.dirty.extend(changed.into_iter().map(|(key, _)| key)),
+            Err(error) if self.log.is_due() => {
+                log::warn!(%error, "cannot follow the owners of partitions; retrying");
+            }
+            Err(_) => {}
+        }
+    }
+
+    /// Returns the entries that have changed since the last call, if any have. The first call returns all, even if there are none.
+    pub(super) fn take(&mut self) -> Option<Event> {
+        let is_first = self.sent.is_none();
+        let sent = self.sent.get_or_insert_default();
+        let mut owners = Vec::new();
+        for key in std::mem::take(&mut self.dirty) {
+            let previous = sent.remove(&key);
+            let Some(route) = self.routes.get(&key).and_then(Route::of) else {
+                owners.extend(previous.map(removed));
+                continue;
+            };
+
+            self.count = Some(route.shard_count).filter(|count| *count > 0);
+            let current = entry(route);
+            if previous.as_ref() != Some(&current) {
+                owners.push(current.clone());
+            }
+            sent.insert(key, current);
+        }
+        (is_first || !owners.is_empty()).then_some(Event::Map { shards: self.count, owners })
+    }
+}
+
+/// During a resize, a new shard has its parent's owner.
+fn entry(route: &Route) -> Owner {
+    let accepts = matches!(route.state, RouteState::Loading | RouteState::Serving);
+    let owner = route.owner.as_ref().filter(|owner| accepts && !owner.address.is_empty());
+    let is_split = route.served_by == route.partition;
+    let standbys = route.standbys.iter().filter(|_| is_split).map(|standby| StandbyEntry {
+        worker: standby.worker.to_string(),
+        address: standby.address.clone(),
+        ready: standby.is_ready,
+    });
+    Owner {
+        partition: route.partition.to_string(),
+        shard: route.shards.first().copied(),
+        name: route.is_named.then(|| route.partition.name().into_owned()),
+        worker: owner.map(|owner| owner.worker.to_string()),
+        address: owner.map(|owner| owner.address.clone()),
+        standbys: standbys.collect(),
+        removed: false,
+    }
+}
+
+fn removed(previous: Owner) -> Owner {
+    let removed = previous.name.is_some();
+    Owner { worker: None, address: None, standbys: Vec::new(), removed, ..previous }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_core::{MemberId, ShardSetOptions, fixtures::name};
+    use quorate_testkit::{
+        SimCluster,
+        internal::{cancelling, simulated},
+    };
+
+    use super::*;
+
+    async fn until_count(map: &mut OwnerMap, count: u32) {
+        while !matches!(map.take(), Some(Event::Map { shards, .. }) if shards == Some(count)) {
+            cancelling("a change", async || map.changed().await).await;
+        }
+    }
+
+    #[tokio::test(crate = "simulated")]
+    async fn the_count_follows_a_resize_and_a_new_set_after_a_reconnect() {
+        let mut cluster = SimCluster::serving(1).await;
+        let set = name("s");
+        let mut map = OwnerMap::open(&cluster.client(), &Mode::Network(set.clone())).await.unwrap();
+        cluster.crash(MemberId(1));
+        cluster.restart(MemberId(1)).await.unwrap();
+
+        let client = cluster.client();
+        client.create_shard_set(&set, 2, ShardSetOptions::default()).await.unwrap();
+        until_count(&mut map, 2).await;
+        client.resize_shard_set(&set, 4).await.unwrap();
+        until_count(&mut map, 4).await;
+        client.delete_shard_set(&set).await.unwrap();
+        client.create_shard_set(&set, 3, ShardSetOptions::default()).await.unwrap();
+        until_count(&mut map, 3).await;
+    }
+}
