@@ -10,15 +10,15 @@ createInterface({ input: process.stdin }).on("line", (line) => {
   if (event.type === "start") send({ type: "started", address: process.env.JEPSEN_ADDRESS });
   if (event.type === "ping") for (const job of owned.values()) job.deadline = event.deadline_ms ?? Infinity;
   if (event.type === "ping") send({ type: "pong" });
-  if (event.type === "gained") owned.set(event.shard, { epoch: event.epoch, deadline: 0 });
+  if (event.type === "gained") owned.set(event.shard, { token: event.token, deadline: 0 });
   if (event.type === "leaving") owned.delete(event.shard);
   if (event.type === "leaving" || event.type === "lost") send({ ...event, type: "released" });
 });
 
 setInterval(() => {
   const now = Date.now();
-  for (const [shard, { epoch, deadline }] of owned) {
+  for (const [shard, { token, deadline }] of owned) {
     if (now >= deadline) continue; // after a pause, this timer can fire before `lost` is read
-    appendFileSync(process.env.JEPSEN_LOG, `${JSON.stringify({ type: "act", shard, epoch, at_ms: now })}\n`);
+    appendFileSync(process.env.JEPSEN_LOG, `${JSON.stringify({ type: "act", shard, token, at_ms: now })}\n`);
   }
 }, 100);

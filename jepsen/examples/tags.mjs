@@ -7,8 +7,8 @@ const [owned, calls] = [new Map(), new Map()];
 const send = (line) => console.log(JSON.stringify(line));
 let lastId = 0;
 
-function transact({ partition, epoch }, step) {
-  send({ type: "transaction", id: ++lastId, partition, epoch, success: [step] });
+function transact({ partition, token }, step) {
+  send({ type: "transaction", id: ++lastId, partition, token, success: [step] });
   return new Promise((resolve) => calls.set(lastId, resolve));
 }
 

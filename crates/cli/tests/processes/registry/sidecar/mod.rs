@@ -8,6 +8,7 @@ mod keeping;
 mod links;
 mod replicas;
 mod rig;
+mod sets;
 mod store;
 
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -196,7 +197,8 @@ fn malformed_lines_get_errors_and_change_nothing() {
     assert_eq!(partition(&cluster)["epoch"], gained["epoch"]);
 
     Sidecar::start(&cluster, "s --shards 2", "").exits(1, "has 1 shards, not 2");
-    Sidecar::start(&cluster, "s --name w", "").exits(1, "add --shards 1");
+    Sidecar::start(&cluster, "s --named", "").exits(1, "named");
+    Sidecar::start(&cluster, "absent", "").exits(2, "--shards COUNT or --named");
     cluster
         .run(&["sidecar", "s", "--shards=1", "--follow", "--", "/absent"])
         .fails(2, &["cannot run"]);
