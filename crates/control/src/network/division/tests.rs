@@ -8,7 +8,7 @@ use quorate_core::{
     Record, Stamp, State, Versioned, apply,
     dataflow::definition::{NetworkOptions, ShardCount},
     fixtures::{accept, empty_state, name, partition, register_worker, resources},
-    registry::policy::{PolicyCommand, of_partition},
+    internal::policy::{PolicyCommand, of_partition},
     store::rejection::Reason,
 };
 
@@ -127,7 +127,7 @@ impl Cluster {
         self.live().keys().map(PartitionId::index).collect()
     }
 
-    fn stored(&self, id: &str) -> Partition {
+    fn stored(&self, id: &str) -> Arc<Partition> {
         self.state.partition(&partition(id)).unwrap().clone()
     }
 
