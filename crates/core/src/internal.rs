@@ -114,7 +114,7 @@ pub mod shard_set {
                 lineage, names, options_of, refuse_as_network,
                 workers::{
                     RESIZABLE_LABEL, SETS_LABEL, WorkerOptions, initial_count, is_resizable,
-                    knows_sets, set_of, shard_set_label, worker_name,
+                    knows_sets, set_of, shard_set_label, shown_worker, worker_name,
                 },
             },
         },

@@ -1,7 +1,8 @@
 //! The request header in which a client advertises its feature level ([`quorate_core::base::level`]).
 //!
 //! A library sends it, so that a watch with an empty filter never gets a record of a later release, which
-//! the library could not decode. Generated clients skip what they do not know, and need not send it.
+//! the library could not decode. Generated clients skip what they do not know, and need not send it. A read of a network has it
+//! too: only an older library gets the network that stands for a shard set.
 
 use quorate_core::Level;
 use tonic::metadata::{MetadataMap, MetadataValue};
@@ -11,7 +12,13 @@ pub const HEADER: &str = "quorate-level";
 
 /// Advertises the highest feature level that this build supports.
 pub fn tell(metadata: &mut MetadataMap) {
-    metadata.insert(HEADER, MetadataValue::from(u32::from(Level::NEWEST.get())));
+    metadata.insert(HEADER, MetadataValue::from(own()));
+}
+
+/// Returns the header's value for this build.
+#[must_use]
+pub fn own() -> u32 {
+    Level::NEWEST.get().into()
 }
 
 /// Parses the feature level that a client advertised. `value` is the header's value, if any.

@@ -249,9 +249,19 @@ impl<'a> Attempts<'a> {
             }
             (ErrorKind::OutcomeUnknown, dedup_error) => {
                 self.maybe_applied = true;
-                let elsewhere = error.reason() == Some(Reason::WrongCluster);
+                // A call that writes in batches can be refused after the first. A retry would hide what it has changed.
+                let is_final = matches!(
+                    error.reason(),
+                    Some(
+                        Reason::WrongCluster
+                            | Reason::QuotaExceeded
+                            | Reason::LimitExceeded
+                            | Reason::NotFound
+                            | Reason::PermissionDenied
+                    )
+                );
                 match dedup_error {
-                    None if self.can_repeat() && !elsewhere => Next::Retry,
+                    None if self.can_repeat() && !is_final => Next::Retry,
                     _ => Next::Fail(error.clone()),
                 }
             }

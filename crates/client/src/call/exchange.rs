@@ -1,7 +1,7 @@
 //! Hides an operation's types from the retry loop, which is thus compiled once.
 
 use futures::future::BoxFuture;
-use quorate_proto::{ConvertError, internal::InHeader as _, v1};
+use quorate_proto::{ConvertError, internal::InHeader as _, level, v1};
 use tonic::Status;
 
 use super::{Carried, Operation, Safety};
@@ -52,6 +52,9 @@ impl<O: Operation> Exchange for TypedExchange<O> {
             let mut request = tonic::Request::new(self.operation.request(carried));
             if let Some(context) = context {
                 context.insert_into(request.metadata_mut());
+            }
+            if O::HAS_LEVEL_HEADER {
+                level::tell(request.metadata_mut());
             }
             let response = O::send(channel, bytes_max, request).await?.into_inner();
             Ok(O::header(self.response.insert(response)))

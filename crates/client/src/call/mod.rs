@@ -120,6 +120,9 @@ pub trait Operation: Clone + Send + Sync + 'static {
     /// Whether the label and reason travel in a header, because the request has no field for them.
     #[doc(hidden)]
     const HAS_CONTEXT_HEADER: bool = false;
+    /// Whether the request advertises the library's feature level, because the response depends on it.
+    #[doc(hidden)]
+    const HAS_LEVEL_HEADER: bool = false;
     /// The request message.
     type Request: Send + 'static;
     /// The response message.

@@ -143,6 +143,7 @@ impl Read for GetDefinition {}
 
 impl Operation for GetDefinition {
     type Output = NetworkDefinition;
+    const HAS_LEVEL_HEADER: bool = true;
     rpc!(
         Read,
         definition_service_client::DefinitionServiceClient.get(GetNetworkRequest)

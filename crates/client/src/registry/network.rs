@@ -117,6 +117,7 @@ impl Read for GetNetwork {}
 
 impl Operation for GetNetwork {
     type Output = FoundNetwork;
+    const HAS_LEVEL_HEADER: bool = true;
     rpc!(
         Read,
         network_service_client::NetworkServiceClient.get(GetNetworkRequest) -> GetNetworkResponse

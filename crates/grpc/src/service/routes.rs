@@ -31,9 +31,17 @@ use super::{
     access::{Access, quotas::Quotas, tokens::Tokens},
     allocations::{pools::Leases, resources::Pools},
     call::{
-        CallLayer, Called, admission::Admission, audit::Audit, decoding::OWN_SCHEMA,
-        dispatch::Dispatch, pipeline::Pipelines, read::Reader, request_memory::RequestMemory,
-        request_size::network_bytes_max, slow::SlowLog, write::Writer,
+        CallLayer, Called,
+        admission::Admission,
+        audit::Audit,
+        decoding::OWN_SCHEMA,
+        dispatch::Dispatch,
+        pipeline::Pipelines,
+        read::Reader,
+        request_memory::RequestMemory,
+        request_size::{NAME_LISTS, large_bytes_max},
+        slow::SlowLog,
+        write::Writer,
     },
     cluster::{Cluster, health, snapshot::Snapshots},
     connections::Connections,
@@ -100,6 +108,7 @@ pub fn routes_with(
     let workers = Workers { reader: reader.clone(), writer: writer.clone(), loads };
     let heartbeats = Heartbeats::new(sessions.clone(), watches.clone());
     let partitions = Partitions { reader: reader.clone(), writer: writer.clone(), heartbeats };
+    let partitions = PartitionServiceServer::new(partitions);
     let snapshots = Snapshots::new(context, reader.clone());
     let exports = Exports::new(context, reader.clone());
     let access = Access { reader: reader.clone(), writer: writer.clone() };
@@ -115,7 +124,7 @@ pub fn routes_with(
     let tokens = Tokens { reader: connections.reader.clone(), uses: security.token_uses() };
     let shared = |sessions, watches, layer| SharedServices { sessions, watches, audit, layer };
     let etcd = etcd.map(|router| router(shared(sessions.clone(), watches.clone(), layer.clone())));
-    let (bytes_max, large) = (limits.request_bytes_max, network_bytes_max(limits));
+    let (bytes_max, large) = (limits.request_bytes_max, large_bytes_max(limits));
 
     let routes = Dispatch::default()
         .add_service(ExpiryServiceServer::new(store.clone()).max_decoding_message_size(bytes_max))
@@ -126,7 +135,8 @@ pub fn routes_with(
         .add_service(EvictionServiceServer::new(evictions).max_decoding_message_size(bytes_max))
         .add_service(NetworkServiceServer::new(networks.clone()).max_decoding_message_size(large))
         .add_service(DefinitionServiceServer::new(networks).max_decoding_message_size(large))
-        .add_service(PartitionServiceServer::new(partitions).max_decoding_message_size(bytes_max))
+        .add_methods(&NAME_LISTS, partitions.clone().max_decoding_message_size(large))
+        .add_service(partitions.max_decoding_message_size(bytes_max))
         .add_service(OwnershipServiceServer::new(policies).max_decoding_message_size(bytes_max))
         .add_service(HolderServiceServer::new(holders).max_decoding_message_size(bytes_max))
         .add_service(ReplicaServiceServer::new(replicas).max_decoding_message_size(bytes_max))

@@ -57,8 +57,19 @@ pub(super) fn message(message: &DynamicMessage) -> Result<Value, ConvertError> {
         "Route" => Ok(view::route(&typed::<v1::Route>(message)?.try_into()?)),
         "Grant" => Ok(view::grant(&typed::<v1::Grant>(message)?.try_into()?)),
         "Path" => Ok(view::path(&typed::<v1::Path>(message)?.try_into()?)),
+        "OwnedShard" => owned_shard(message),
         _ => fields(message),
     }
+}
+
+/// A shard has either a name or a number, and 0 would look like a number.
+fn owned_shard(message: &DynamicMessage) -> Result<Value, ConvertError> {
+    let mut shard = fields(message)?;
+    let unset: &[&str] = if shard["name"] == "" { &["name"] } else { &["shard", "shard_count"] };
+    for name in unset {
+        shard[*name] = Value::Null;
+    }
+    Ok(shard)
 }
 
 fn field(message: &DynamicMessage, name: &str) -> Result<Value, ConvertError> {

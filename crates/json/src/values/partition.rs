@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use quorate_core::{Epoch, Partition, PartitionId};
+use quorate_core::{Epoch, Partition, PartitionId, internal::shard_set::former};
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::amounts;
 
-/// A partition of a network, for JSON output.
+/// A partition of a shard set or network, for JSON output.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct PartitionRow {
     /// The partition's id, such as `net/0`.
@@ -43,6 +43,7 @@ impl PartitionRow {
     /// Builds the row of a partition.
     #[must_use]
     pub fn new(id: &PartitionId, partition: &Partition) -> Self {
+        let partition = former::shown(id, partition);
         let placed = &partition.processes;
         Self {
             id: id.to_string(),

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use quorate_core::{Name, Worker, registry::component::COMPONENT_LABEL};
+use quorate_core::{
+    Name, Worker, internal::shard_set::shown_worker, registry::component::COMPONENT_LABEL,
+};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -36,6 +38,7 @@ impl WorkerRow {
     /// Builds the row of a worker with its load and partition count.
     #[must_use]
     pub fn new(name: &Name, worker: &Worker, load_ppm: u64, partitions: u32) -> Self {
+        let worker = shown_worker(worker);
         let (mut labels, mut components) = (BTreeMap::new(), Vec::new());
         for (name, value) in &worker.labels {
             match name.strip_prefix(COMPONENT_LABEL) {
@@ -59,6 +62,7 @@ impl WorkerRow {
 
 /// Converts a worker's record to JSON.
 pub(super) fn value(name: &str, worker: &Worker) -> Value {
+    let worker = shown_worker(worker);
     json!({
         "name": name,
         "address": worker.address,

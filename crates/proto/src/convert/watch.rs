@@ -182,7 +182,10 @@ impl TryFrom<v1::WatchFilter> for Filter {
         let partition = match filter.partition.as_str() {
             "" => None,
             text => Some(PartitionId::parse(text).ok_or_else(|| {
-                ConvertError::new("partition", "must be a network's name, a slash and a number")
+                ConvertError::new(
+                    "partition",
+                    "must be a partition id such as carts/7 or ingest/acme",
+                )
             })?),
         };
         Ok(Self { kinds, key_prefix: filter.key_prefix, network, partition, worker })

@@ -30,11 +30,11 @@ use quorate_grpc::{
     rpc::response_memory::Share,
     service::{
         Context,
-        call::{connection_limit::ConnectionContext, request_size::network_bytes_max},
+        call::{connection_limit::ConnectionContext, request_size::large_bytes_max},
     },
 };
 use quorate_json::messages::{Method, Methods, Part, from_query};
-use quorate_proto::{ConvertError, ErrorDetails, Reason};
+use quorate_proto::{ConvertError, ErrorDetails, Reason, level};
 use quorate_replica::vitals::Vitals;
 use serde_json::{Value, json};
 use std::sync::LazyLock;
@@ -70,7 +70,7 @@ impl Gateway {
     /// Creates a gateway to `services`.
     pub(crate) fn new(services: Routes, vitals: Vitals, context: &Context) -> Self {
         let services = services.into_axum_router();
-        let bodies = Bodies::new(context, network_bytes_max(&context.config.limits));
+        let bodies = Bodies::new(context, large_bytes_max(&context.config.limits));
         Self { services, vitals, bodies }
     }
 
@@ -151,6 +151,7 @@ impl Gateway {
         }
         let grpc = HeaderValue::from_static("application/grpc");
         request.headers_mut().insert(header::CONTENT_TYPE, grpc);
+        request.headers_mut().insert(level::HEADER, level::own().into());
         request.extensions_mut().insert(other);
         request.extensions_mut().insert(share);
         match self.services.clone().oneshot(request).await {

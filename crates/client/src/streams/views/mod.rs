@@ -126,7 +126,7 @@ impl Call<ListRoutes> {
         self
     }
 
-    /// Keeps only the route of a key. The network must be a shard set.
+    /// Keeps only the route of a key. The network must be a shard set. In a named set, the key is the name of a shard.
     pub fn of_key(mut self, key: impl AsRef<[u8]>) -> Self {
         self.operation.0.only = Only::Key(Bytes::copy_from_slice(key.as_ref()));
         self

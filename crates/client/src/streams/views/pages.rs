@@ -124,6 +124,19 @@ where
     Ok(Response { header, value: rows })
 }
 
+/// Fails unless the pool of a list of grants, or the set or network of another list, exists.
+async fn require_parent(client: &Client, kind: Kind, name: &Name) -> Result<(), Error> {
+    let key = if kind == Kind::Grant { Key::pool(name) } else { Key::network(name) };
+    if client.get(key.clone()).await?.value.is_some() {
+        return Ok(());
+    }
+    if kind != Kind::Grant {
+        return client.get_shard_set(name).without_states().await.map(drop);
+    }
+    let absent = ErrorDetails::new(Reason::NotFound, format!("no {key}"));
+    Err(Error::from_status(&absent.into(), Effect::None))
+}
+
 impl Query {
     pub(super) fn within(parent: Option<&Name>) -> Self {
         Self {
@@ -146,13 +159,8 @@ impl Query {
         let rows: Vec<_> = rows.filter(|it| self.keeps(it)).collect();
 
         // Fail where the list itself does.
-        let parent =
-            self.parent.as_ref().map(if kind == Kind::Grant { Key::pool } else { Key::network });
-        if let Some(parent) = parent.filter(|_| rows.is_empty())
-            && client.get(parent.clone()).await?.value.is_none()
-        {
-            let absent = ErrorDetails::new(Reason::NotFound, format!("no {parent}"));
-            return Err(Error::from_status(&absent.into(), Effect::None));
+        if let Some(parent) = self.parent.as_ref().filter(|_| rows.is_empty()) {
+            require_parent(client, kind, parent).await?;
         }
         if matches!(self.only, Only::Key(_)) && (rows.is_empty() || self.parent.is_none()) {
             return Err(Error::invalid("network", "must be a shard set, to route a key"));
@@ -174,6 +182,9 @@ impl Query {
     /// Checks the conditions that a watch's filter lacks.
     fn keeps(&self, row: &Record) -> bool {
         match (&self.only, row) {
+            (Only::Key(key), Record::Route(route)) if route.is_named => {
+                route.partition.name().as_bytes() == key.as_ref()
+            }
             (Only::Key(key), Record::Route(route)) => {
                 shard_of_key(key, route.shard_count).is_some_and(|it| route.shards.contains(&it))
             }

@@ -5,10 +5,10 @@
 //!
 //! A cluster below the feature level `WITH_SETS` creates sets in this form, and serves them so until they are converted.
 
-use std::collections::BTreeMap;
+use std::{borrow::Cow, collections::BTreeMap};
 
 use super::{
-    Set, ShardSet,
+    Set, ShardSet, new_partition,
     workers::{RESIZABLE_LABEL, initial_count, knows_sets},
 };
 use crate::{
@@ -88,6 +88,16 @@ pub fn is_merged(id: &PartitionId, processes: &[PlacedProcess]) -> bool {
 /// Returns the count that a partition's set was created with. Returns `None` in a network of another kind.
 pub(crate) fn initial_count_of(id: &PartitionId, partition: &Partition) -> Option<u32> {
     initial_count(&id.network, &partition.requires)
+}
+
+/// Returns a partition as users see it: a shard looks as it will after its set's conversion.
+#[must_use]
+pub fn shown<'a>(id: &PartitionId, partition: &'a Partition) -> Cow<'a, Partition> {
+    if initial_count_of(id, partition).is_none() {
+        return Cow::Borrowed(partition);
+    }
+    let Partition { owner, epoch, state, target, .. } = partition.clone();
+    Cow::Owned(Partition { owner, epoch, state, target, ..new_partition() })
 }
 
 /// Returns the shards that dummy processes stand for.

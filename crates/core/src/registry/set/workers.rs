@@ -4,7 +4,7 @@
 //! `named`. So a worker does not serve a later set of the same name that divides the work differently. A worker registers in the
 //! same way whichever form its set is stored in.
 
-use std::{collections::BTreeMap, net::SocketAddr};
+use std::{borrow::Cow, collections::BTreeMap, net::SocketAddr};
 
 use super::{Set, ShardSet, former, shards};
 use crate::{
@@ -164,6 +164,22 @@ pub(crate) fn counting_shards(worker: Worker) -> Worker {
         _ => (resource.clone(), amount),
     });
     Worker { capacity: capacity.collect(), ..worker }
+}
+
+/// Returns a worker as users see it. That of a set counts shards, and lacks the labels with which it has registered for the set.
+#[must_use]
+pub fn shown_worker(worker: &Worker) -> Cow<'_, Worker> {
+    let Some(set) = set_of(worker) else { return Cow::Borrowed(worker) };
+    let mut shown = counting_shards(worker.clone());
+    for label in [
+        &shard_set_label(&set),
+        &component_label(former::COMPONENT),
+        SETS_LABEL.0,
+        RESIZABLE_LABEL.0,
+    ] {
+        shown.labels.remove(label);
+    }
+    Cow::Owned(shown)
 }
 
 /// Returns the name of the worker that serves `set` at `address`.

@@ -19,18 +19,40 @@ use tower::Service;
 type Answer = BoxFuture<'static, Result<Response<Body>, Infallible>>;
 type Handler = Arc<dyn Fn(Request<Body>) -> Answer + Send + Sync>;
 
-/// Services by name, searched in the order in which they were added. Cheap to clone.
+/// Services, searched in the order in which they were added. Cheap to clone.
 #[derive(Clone, Default)]
-pub struct Dispatch(Arc<Vec<(&'static str, Handler)>>);
+pub struct Dispatch(Arc<Vec<(Scope, Handler)>>);
+
+/// The calls that a handler gets.
+#[derive(Clone, Copy)]
+enum Scope {
+    Service(&'static str),
+    Paths(&'static [&'static str]),
+}
 
 impl Dispatch {
     /// Adds a service that is always ready, as generated ones are.
-    pub(crate) fn add_service<S>(mut self, service: S) -> Self
+    pub(crate) fn add_service<S>(self, service: S) -> Self
     where
         S: Service<Request<Body>, Future = Answer> + NamedService + Clone + Send + Sync + 'static,
     {
-        Arc::make_mut(&mut self.0)
-            .push((S::NAME, Arc::new(move |request| service.clone().call(request))));
+        self.add(Scope::Service(S::NAME), service)
+    }
+
+    /// Like [`Self::add_service`], for only some methods. They can so have other limits than the rest of their service.
+    pub(crate) fn add_methods<S>(self, paths: &'static [&'static str], service: S) -> Self
+    where
+        S: Service<Request<Body>, Future = Answer> + Clone + Send + Sync + 'static,
+    {
+        self.add(Scope::Paths(paths), service)
+    }
+
+    fn add<S>(mut self, scope: Scope, service: S) -> Self
+    where
+        S: Service<Request<Body>, Future = Answer> + Clone + Send + Sync + 'static,
+    {
+        let handler: Handler = Arc::new(move |request| service.clone().call(request));
+        Arc::make_mut(&mut self.0).push((scope, handler));
         self
     }
 }
@@ -45,8 +67,13 @@ impl Service<Request> for Dispatch {
     }
 
     fn call(&mut self, request: Request) -> Self::Future {
-        let wanted = request.uri().path().split('/').nth(1);
-        let answer = match self.0.iter().find(|(name, _)| Some(*name) == wanted) {
+        let path = request.uri().path();
+        let service = path.split('/').nth(1);
+        let found = self.0.iter().find(|(scope, _)| match scope {
+            Scope::Service(name) => Some(*name) == service,
+            Scope::Paths(paths) => paths.contains(&path),
+        });
+        let answer = match found {
             Some((_, handler)) => handler(request.map(Body::new)),
             None => ok(Status::unimplemented("").into_http()).boxed(),
         };

@@ -31,7 +31,7 @@ use tonic::{Code, Status};
 
 use super::{
     decoding::{Budget, Decoding, ProtobufScan, Schema, UNSCANNED_BYTES_MAX},
-    request_size::{is_of_networks, network_bytes_max},
+    request_size::{is_large, large_bytes_max},
 };
 use crate::{
     identity::Identity,
@@ -125,7 +125,7 @@ impl Drop for Reservation {
 pub(crate) struct RequestMemory {
     /// Calls, unary or pipelined.
     pub(crate) calls: Pool,
-    /// Calls that may describe a network.
+    /// Calls that may describe a network or list the names of shards.
     networks: Pool,
     /// Partially received messages of request streams.
     streams: Pool,
@@ -149,7 +149,7 @@ impl RequestMemory {
         let pool = |bytes_max| Pool::new(bytes_max, shedding);
         Self {
             calls: pool(limits.request_bytes_max),
-            networks: pool(network_bytes_max(limits)),
+            networks: pool(large_bytes_max(limits)),
             streams: pool(limits.request_bytes_max),
             decoding,
         }
@@ -170,7 +170,7 @@ impl RequestMemory {
                 .any(|it| path.ends_with(it));
         let pool = match is_stream {
             true => self.streams.clone(),
-            false if is_of_networks(path) => self.networks.clone(),
+            false if is_large(path) => self.networks.clone(),
             false => self.calls.clone(),
         };
         let (held, trace) =

@@ -1,5 +1,5 @@
 //! Request size limits: `limits.request_bytes_max`, and eight times that for a request that
-//! describes a network.
+//! describes a network or lists the names of shards.
 
 use axum::{body::Body, response::Response};
 use quorate_proto::{
@@ -9,19 +9,27 @@ use quorate_proto::{
 use quorate_replica::config::Limits;
 use tonic::{Code, Status};
 
-/// Multiplier of the size limit for requests that describe a network. With the default limit, the
-/// result equals the maximum command size.
-const NETWORK_FACTOR: usize = 8;
+/// Multiplier of the size limit for large requests. With the default limit, the result equals the maximum command size, and fits
+/// the longest names of the largest set.
+const LARGE_FACTOR: usize = 8;
 
-/// Returns the maximum size in bytes of a request that describes a network.
-pub fn network_bytes_max(limits: &Limits) -> usize {
-    limits.request_bytes_max.saturating_mul(NETWORK_FACTOR)
+/// The calls that list the names of shards.
+pub(crate) const NAME_LISTS: [&str; 3] = [
+    "/quorate.v1.PartitionService/AddShards",
+    "/quorate.v1.PartitionService/RemoveShards",
+    "/quorate.v1.PartitionService/SyncShards",
+];
+
+/// Returns the maximum size in bytes of a request that describes a network or lists names.
+pub fn large_bytes_max(limits: &Limits) -> usize {
+    limits.request_bytes_max.saturating_mul(LARGE_FACTOR)
 }
 
-/// Returns whether a call to `path` may describe a network.
-pub(crate) fn is_of_networks(path: &str) -> bool {
+/// Returns whether a call to `path` may describe a network or list names.
+pub(crate) fn is_large(path: &str) -> bool {
     let services = [network_service_server::SERVICE_NAME, definition_service_server::SERVICE_NAME];
     path.split('/').nth(1).is_some_and(|service| services.contains(&service))
+        || NAME_LISTS.contains(&path)
 }
 
 /// Replaces the transport's error for an oversized request to `path` with one that names the limit.
@@ -36,8 +44,8 @@ pub(crate) fn name_limit(response: Response, path: &str, limits: &Limits) -> Res
 
 fn limit_exceeded(path: &str, limits: &Limits) -> Status {
     let rule = format!("limits.request_bytes_max = {}", limits.request_bytes_max);
-    let limit = match is_of_networks(path) {
-        true => format!("{} bytes: {NETWORK_FACTOR} times {rule}", network_bytes_max(limits)),
+    let limit = match is_large(path) {
+        true => format!("{} bytes: {LARGE_FACTOR} times {rule}", large_bytes_max(limits)),
         false => rule.clone(),
     };
     let message = format!(

@@ -15,7 +15,7 @@ use tonic::{Request, Response, Status, async_trait};
 
 use crate::service::{
     call::write::Sender,
-    registry::network::{Networks, missing, of_network},
+    registry::network::{Networks, level_of, missing, of_network, refuse_to_describe_set},
 };
 
 /// The highest value of the setting `value_bytes_max`. Larger options are not even parsed.
@@ -47,11 +47,13 @@ impl DefinitionService for Networks {
         &self,
         request: Request<v1::GetNetworkRequest>,
     ) -> Result<Response<v1::GetDefinitionResponse>, Status> {
+        let known = level_of(&request);
         let (request, caller) = self.reader.open(request);
         let name = convert::name(&request.name, "name")?;
         let needs = [of_network(Right::Read, &name)];
         let build = || async {
             let (view, header) = self.reader.view(request.read, &caller, &needs).await?;
+            refuse_to_describe_set(&view.state, &name, known)?;
             let record = view.state.get(&Key::network(&name)).map(|record| &record.value);
             let Some(Record::Network(network)) = record else { return Err(missing(&name).into()) };
             let options = stored_options(&view.state, &name).map_err(|error| {

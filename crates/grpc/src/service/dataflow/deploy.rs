@@ -6,7 +6,7 @@ use quorate_control::network::{
     planned_numbers, planner_for, summary,
 };
 use quorate_core::{
-    ApplyOutcome, Name, Reply, Revision, Right,
+    ApplyOutcome, Key, Name, Network, RecordValue as _, Reply, Revision, Right,
     internal::{
         changes_options,
         deployment::{Deployment, PendingDefinition, find, pending_key},
@@ -25,7 +25,7 @@ use crate::{
     rpc::status,
     service::{
         call::write::Sender,
-        registry::network::{Networks, missing, of_network},
+        registry::network::{Networks, missing, of_network, refuse_set},
     },
 };
 
@@ -55,6 +55,15 @@ impl Networks {
         sender: &Sender,
     ) -> Result<Applied, Status> {
         let (view, _) = self.writer.basis(sender, &[of_network(Right::Admin, &name)]).await?;
+        // A library of 0.6.0 changes the options of a set by applying the set's own network.
+        let stored =
+            view.state.get(&Key::network(&name)).and_then(|record| Network::of(&record.value));
+        if sender.kept(&view.state).is_none()
+            && stored.is_none_or(|network| network.spec != wanted.spec)
+        {
+            refuse_set(&view.state, &name)?;
+        }
+
         let (coordinator, deadline) = (self.writer.coordinator(), sender.caller.deadline);
         let wait_until =
             Instant::now() + deadline.saturating_duration_since(Instant::now()) * 4 / 5;

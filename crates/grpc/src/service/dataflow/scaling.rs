@@ -18,7 +18,7 @@ use crate::{
     rpc::status,
     service::{
         call::write::{Sender, wrong_reply},
-        registry::network::Networks,
+        registry::network::{Networks, refuse_set},
     },
 };
 
@@ -65,6 +65,7 @@ impl Networks {
         name: &Name,
         deadline: Instant,
     ) -> Result<ScalePlan, Status> {
+        refuse_set(&view.state, name)?;
         let (planner, asked) = (self.reader.coordinator().planner(), name.clone());
         let plan = move || scaler::plan_now(&view.state, &asked);
         let planned = planner.ask(deadline, plan).await.map_err(status::plan)?;

@@ -18,7 +18,10 @@ use quorate_replica::security::{AuthPolicy, Security};
 use quorate_tls::Acceptor;
 use tonic::{Request, Response, Status, async_trait};
 
-use crate::{identity::Identity, service::call::read::Reader};
+use crate::{
+    identity::Identity,
+    service::{call::read::Reader, registry::network::refuse_set},
+};
 
 /// Maximum number of senders in one request.
 const SENDERS_MAX: usize = 64;
@@ -110,8 +113,10 @@ impl SenderService for Senders {
         request: Request<v1::AuthorizeSenderRequest>,
     ) -> Result<Response<v1::AuthorizeSenderResponse>, Status> {
         let (request, caller) = self.reader.open(request);
-        let needs = [write(&convert::name(&request.network, "network")?), read_workers()];
-        let (_, header) = self.reader.view(None, &caller, &needs).await?;
+        let network = convert::name(&request.network, "network")?;
+        let (view, header) =
+            self.reader.view(None, &caller, &[write(&network), read_workers()]).await?;
+        refuse_set(&view.state, &network)?;
         Ok(Response::new(v1::AuthorizeSenderResponse { header: Some(header.into()) }))
     }
 

@@ -2,10 +2,14 @@
 
 use quorate_control::network::{dry_run_with, planner_for, planner_for_stored, summary};
 use quorate_core::{
-    Command, Key, KeyRange, Kind, Name, Need, NetworkSpec, Record, Reply, Revision, Right, State,
-    WorkerState,
+    Command, Key, KeyRange, Kind, Level, Name, Need, NetworkSpec, Record, Reply, Revision, Right,
+    State, WorkerState,
     dataflow::definition::NetworkOptions,
-    internal::{Visible, changes_options, deployment::PendingDefinition},
+    internal::{
+        Visible, changes_options,
+        deployment::PendingDefinition,
+        shard_set::{WITH_SETS, former, refuse_as_network},
+    },
 };
 use quorate_plan::cluster::WorkerSpec;
 use quorate_proto::{
@@ -15,6 +19,7 @@ use quorate_proto::{
         network::{NetworkNumbers, network_spec},
         record::{record, resources},
     },
+    level,
     v1::{self, network_service_server::NetworkService},
 };
 use tonic::{Request, Response, Status, async_trait};
@@ -59,11 +64,13 @@ impl NetworkService for Networks {
         &self,
         request: Request<v1::GetNetworkRequest>,
     ) -> Result<Response<v1::GetNetworkResponse>, Status> {
+        let known = level_of(&request);
         let (request, caller) = self.reader.open(request);
         let name = convert::name(&request.name, "name")?;
         let needs = [of_network(Right::Read, &name)];
         let build = || async {
             let (view, header) = self.reader.view(request.read, &caller, &needs).await?;
+            refuse_to_describe_set(&view.state, &name, known)?;
             let (numbers, network) = find(&view.state, &name)?;
             Ok(v1::GetNetworkResponse {
                 header: Some(header.into()),
@@ -90,6 +97,7 @@ impl NetworkService for Networks {
         let needs = [of_network(Right::Read, &name)];
         let build = || async {
             let (view, header) = self.reader.view(request.read, &caller, &needs).await?;
+            refuse_set(&view.state, &name)?;
             let Some(Record::Network(network)) =
                 view.state.get(&Key::network(&name)).map(|it| &it.value)
             else {
@@ -115,6 +123,14 @@ impl NetworkService for Networks {
         let (request, caller) = self.writer.open(request);
         let name = convert::name(&request.name, "name")?;
         let sender = Sender::new(request.context, &name, caller)?;
+
+        // Below its feature level, this command also deletes sets.
+        let (view, _) = self.writer.basis(&sender, &[of_network(Right::Admin, &name)]).await?;
+        if sender.kept(&view.state).is_none() {
+            refuse_set(&view.state, &name)?;
+        }
+        drop(view);
+
         match self.writer.commit(Command::DeleteNetwork { name }, &sender).await? {
             (header, Reply::DeleteNetwork { partitions, connections }) => {
                 let header = Some(header.into());
@@ -172,6 +188,7 @@ impl Networks {
         let workers = Need::read(KeyRange::all(Kind::Worker));
         let needs = [of_network(Right::Read, &name), workers];
         let (view, header) = self.reader.view(request.read, caller, &needs).await?;
+        refuse_set(&view.state, &name)?;
         let partitions_max = view.state.settings().worker_partitions_max;
         let workers = supposed_workers(request.workers, partitions_max)?;
         let workers = (!workers.is_empty()).then_some(workers);
@@ -213,6 +230,28 @@ impl Networks {
 
 pub(crate) fn of_network(right: Right, name: &Name) -> Need {
     Need::new(right, KeyRange::Single(Key::network(name)))
+}
+
+/// Fails if `name` is a shard set, in whichever form it is stored.
+pub(crate) fn refuse_set(state: &State, name: &Name) -> Result<(), Status> {
+    Ok(refuse_as_network(state, name).map_err(ErrorDetails::from)?)
+}
+
+/// Like [`refuse_set`], but a library of 0.6.0 may read a set that is still a network, since it cannot serve it otherwise.
+pub(crate) fn refuse_to_describe_set(
+    state: &State,
+    name: &Name,
+    known: Level,
+) -> Result<(), Status> {
+    if known < WITH_SETS && former::find(state, name).is_some() {
+        return Ok(());
+    }
+    refuse_set(state, name)
+}
+
+/// Returns the feature level that a caller has advertised.
+pub(crate) fn level_of<M>(request: &Request<M>) -> Level {
+    level::told(request.metadata().get(level::HEADER).map(|value| value.as_bytes()))
 }
 
 /// Maximum number of hypothetical workers.

@@ -18,7 +18,7 @@ use quorate_storage::View;
 use tokio::time::Instant;
 use tonic::Status;
 
-use super::partitions::Partitions;
+use super::{network::refuse_set, partitions::Partitions};
 use crate::{
     rpc::status,
     service::call::{
@@ -81,15 +81,9 @@ impl Partitions {
         view: Arc<View>,
         deadline: Instant,
     ) -> Result<PlannedReshape, Status> {
-        let planner = self.reader.coordinator().planner();
-        let first = match &reshape {
-            Reshape::Split { id, .. } => Some(id),
-            Reshape::Merge { ids } => ids.first(),
-        };
-        let planner = first.map_or_else(
-            || planner.clone(),
-            |id| planner_for_stored(planner, &view.state, &id.network),
-        );
+        let name = network(&reshape);
+        refuse_set(&view.state, &name)?;
+        let planner = planner_for_stored(self.reader.coordinator().planner(), &view.state, &name);
         let strategies = planner.strategies();
         let plan = move || plan_reshape(&view.state, &strategies, &reshape);
         let planned = planner.ask(deadline, plan).await.map_err(status::plan)?;

@@ -25,7 +25,7 @@ pub(super) use self::protobuf::{ProtobufScan, ScanError};
 pub use self::schema::Schema;
 use super::{
     request_memory::{Pool, Reservation},
-    request_size::{is_of_networks, network_bytes_max},
+    request_size::{is_large, large_bytes_max},
 };
 use crate::{identity::Identity, metrics::Shedding};
 
@@ -96,13 +96,13 @@ impl Decoding {
 
         Self {
             calls: budget(limits.request_bytes_max, Some(ordinary)),
-            networks: budget(network_bytes_max(limits), None),
+            networks: budget(large_bytes_max(limits), None),
         }
     }
 
     /// Returns the budget of the method at a gRPC path.
     pub fn of(&self, path: &str) -> &Arc<Budget> {
-        if is_of_networks(path) { &self.networks } else { &self.calls }
+        if is_large(path) { &self.networks } else { &self.calls }
     }
 }
 

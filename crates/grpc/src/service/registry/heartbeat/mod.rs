@@ -14,6 +14,7 @@
 //! - A response lists shards only if this call has renewed the session.
 //! - It is computed from a state that is at least as new as the cursor and the call's own writes. That is enough, since an ownership
 //!   ends only with the owner's report or session.
+//! - An idle call reads the worker's own shards once, and no others. Only a change that concerns the worker makes it read again.
 //! - A release counts only if the partition has not changed since the worker's cursor, which apply checks.
 
 mod cursor;
@@ -24,15 +25,16 @@ use std::time::Duration;
 
 use quorate_control::coordinator::Coordinator;
 use quorate_core::{
-    Command, Reason, Rejection, Reply, SessionId, State, Worker,
+    Command, Reason, Rejection, Reply, SessionId, State,
     internal::{
         LABEL_BYTES_MAX,
         policy::{PolicyCommand, has_announced_stop},
-        shard_set::ShardSet,
+        shard_set::{ShardSet, knows_sets},
         status::{Abilities, REPORTS_MAX},
         watch::Topic,
     },
 };
+use quorate_platform::log;
 use quorate_proto::{ErrorDetails, convert::Header, v1};
 use quorate_replica::{header, outcome::Freshness, watch::index::Interest};
 use tokio::time::{Instant, sleep_until};
@@ -72,10 +74,21 @@ struct Call<'a> {
     /// When it responds although nothing has changed.
     wait_until: Instant,
     ticks: Ticks,
-    _interest: Interest,
+    interest: Interest,
     /// The worker's shards, as of `header`. No state is kept during a wait, since apply would then have to copy it.
     owned: Owned,
     header: Header,
+}
+
+/// How a worker's record compares with its set.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Registration {
+    /// The set can grant shards to the worker.
+    Current,
+    /// A coordinator of 0.6.0 has written the record, which keeps the set from being converted.
+    Outdated,
+    /// The worker is not registered for the set as it exists now.
+    Missing,
 }
 
 impl Heartbeats {
@@ -199,7 +212,7 @@ impl<'a> Call<'a> {
             sender,
             cursor,
             wait_until: now + wait.min(wait_max),
-            _interest: ticks.subscribe(Topic::of_worker(&request.worker), 0),
+            interest: ticks.subscribe(Topic::of_worker(&request.worker), 0),
             ticks,
             owned: Owned::default(),
             header: service.header(),
@@ -211,20 +224,27 @@ impl<'a> Call<'a> {
         self.refresh(Freshness::AtLeast(self.cursor.revision)).await?;
         // A worker that takes back its leave would own nothing for ever. So it finishes that, and starts a new session.
         let is_leaving = self.request.is_leaving || self.has_announced_stop();
-        let is_idle =
-            self.request.reports.is_empty() && !is_leaving && self.is_registered_for_set();
+        let is_idle = self.request.reports.is_empty()
+            && !is_leaving
+            && self.registration() == Registration::Current;
         if is_idle {
             self.wait_for_news(self.service.next_renewal().min(self.wait_until)).await?;
         }
         self.renew().await?;
 
         // A request that releases the last shards of a deleted set must get its response.
-        let must_register = self.owned.shards.is_empty() && !self.is_registered_for_set();
+        let registration = self.registration();
+        let must_register = self.owned.shards.is_empty() && registration == Registration::Missing;
         let skipped = self.report().await?;
         if is_leaving {
             self.leave().await?;
         } else if must_register {
             self.register().await?;
+        } else if registration == Registration::Outdated {
+            // The worker must keep its shards whatever happens here, and its next call tries again.
+            if let Err(status) = self.update_registration().await {
+                log::debug!(worker = %self.request.worker, %status, "cannot update a worker's registration");
+            }
         }
 
         self.wait_for_news(self.wait_until).await?;
@@ -247,16 +267,20 @@ impl<'a> Call<'a> {
         let mut reports =
             self.with_state(|state| shards::reports(state, self.request, &self.cursor));
         reports.news.extend(self.owned.give_back_merged(&self.cursor));
+        let mut written = None;
         for chunk in reports.news.chunks(REPORTS_MAX) {
-            let report = PolicyCommand::Report(self.cursor.session, chunk.to_vec());
-            self.commit(Command::Policy(report)).await?;
+            let report =
+                Command::Policy(PolicyCommand::Report(self.cursor.session, chunk.to_vec()));
+            written = Some(self.service.sessions.writer.commit(report, self.sender).await?.0);
+        }
+        if let Some(header) = written {
+            self.refresh(Freshness::AtLeast(header.revision)).await?;
         }
         Ok(reports.skipped)
     }
 
     /// Registers the worker, or registers it again if its set was replaced by one with another count.
     async fn register(&mut self) -> Result<(), Status> {
-        let Heartbeat { address, options, reports_serving, .. } = self.request;
         let session = self.cursor.session;
         self.refresh(Freshness::Linearizable).await?;
 
@@ -266,16 +290,31 @@ impl<'a> Call<'a> {
                 return Err(self.name_is_taken(holder));
             }
         }
-        let registration = self.with_state(|state| {
-            find_set(state, self.request)?.registration(address, options, session)
-        });
-        let registration = registration.map_err(ErrorDetails::from)?;
+        let registration = self.register_command()?;
 
-        if *reports_serving {
+        if self.request.reports_serving {
             let declare = PolicyCommand::Declare(session, Abilities::new(true, false));
             self.commit(Command::Policy(declare)).await?;
         }
-        self.commit(Command::RegisterWorker(registration)).await
+        self.commit(registration).await
+    }
+
+    /// Writes the worker's record again. That changes none of its shards.
+    async fn update_registration(&self) -> Result<(), Status> {
+        self.service.sessions.writer.commit(self.register_command()?, self.sender).await.map(drop)
+    }
+
+    fn register_command(&self) -> Result<Command, Status> {
+        let Heartbeat { address, options, .. } = self.request;
+        let session = self.cursor.session;
+        let registration = self.with_state(|state| {
+            let set = find_set(state, self.request)?;
+            if let Some(served) = shards::served_set(state, self.request, session) {
+                check_same_kind(&served, &set)?;
+            }
+            set.registration(address, options, session)
+        });
+        Ok(Command::RegisterWorker(registration.map_err(ErrorDetails::from)?))
     }
 
     /// Asks the worker to release its shards, and ends its session once it has none.
@@ -291,7 +330,7 @@ impl<'a> Call<'a> {
         }
 
         // The worker has never seen a shard that is granted from now on, so it cannot be using that.
-        if self.with_state(|state| shards::is_registered(state, self.request, session)) {
+        if self.with_state(|state| shards::own_worker(state, self.request, session).is_some()) {
             match self.commit(Command::LeaveWorker { name, session: Some(session) }).await {
                 // An earlier attempt has removed it.
                 Err(status) if has_reason(&status, quorate_proto::Reason::NotFound) => {}
@@ -337,26 +376,36 @@ impl<'a> Call<'a> {
         if !view.state.is_alive(self.cursor.session) {
             return Err(self.expired());
         }
+
+        // The call's own writes wake it too, and so do changes of roles.
+        let next_change = || self.interest.candidates().first_from(self.header.revision.next());
+        if freshness == Freshness::Local && next_change() > view.state.revision() {
+            return Ok(());
+        }
         self.owned = shards::owned(&view.state, self.request, self.cursor.session);
         self.header = header::of_view(reader.coordinator().member_id(), &view);
         Ok(())
     }
 
-    /// Returns whether the set exists, and can grant shards to the worker as it is registered.
-    fn is_registered_for_set(&self) -> bool {
+    fn registration(&self) -> Registration {
         self.with_state(|state| {
-            let is_own = |worker: &Worker| worker.session == Some(self.cursor.session);
-            match (find_set(state, self.request), state.worker(&self.request.worker)) {
-                (Ok(set), Some(worker)) => is_own(worker) && set.is_served_by(worker),
-                _ => false,
+            let own = shards::own_worker(state, self.request, self.cursor.session);
+            match (find_set(state, self.request), own) {
+                (Ok(set), Some(worker)) if set.is_served_by(worker) => {
+                    if knows_sets(worker) {
+                        Registration::Current
+                    } else {
+                        Registration::Outdated
+                    }
+                }
+                _ => Registration::Missing,
             }
         })
     }
 
     fn has_announced_stop(&self) -> bool {
         self.with_state(|state| {
-            let own = state.worker(&self.request.worker);
-            let own = own.filter(|worker| worker.session == Some(self.cursor.session));
+            let own = shards::own_worker(state, self.request, self.cursor.session);
             own.is_some_and(|worker| has_announced_stop(state, worker))
         })
     }
@@ -392,7 +441,8 @@ fn find_set(state: &State, request: &Heartbeat) -> Result<ShardSet, Rejection> {
     let name = &request.set;
     let set = ShardSet::find(state, name).map_err(|mut rejection| {
         if rejection.reason == Reason::NotFound {
-            rejection.message += &format!("; `quorate shards create {name} COUNT` creates it");
+            rejection.message +=
+                &format!("; `quorate shards create {name} COUNT` or `--named` creates it");
         }
         Rejection { field: "set".into(), ..rejection }
     })?;
@@ -402,4 +452,17 @@ fn find_set(state: &State, request: &Heartbeat) -> Result<ShardSet, Rejection> {
         return Err(Rejection { field: "resizable".into(), ..rejection });
     }
     Ok(set)
+}
+
+/// Refuses a set that has replaced one of the other kind. A program for hashed shards would take every named one for shard 0.
+fn check_same_kind(served: &ShardSet, set: &ShardSet) -> Result<(), Rejection> {
+    if served.is_named == set.is_named {
+        return Ok(());
+    }
+    let kind = if set.is_named { "named" } else { "hashed" };
+    let message = format!(
+        "shard set {} was deleted, and created again as a {kind} set; if this worker can serve that, restart it",
+        set.name
+    );
+    Err(Rejection { field: "set".into(), ..Rejection::new(Reason::PreconditionFailed, message) })
 }

@@ -17,7 +17,7 @@ use tonic::Status;
 use super::cursor::Cursor;
 
 const TTL_MS_DEFAULT: u64 = 10_000;
-/// Enough for two reports on each shard of the largest set.
+/// Enough for a report on each shard that a worker may own by default.
 const REPORTS_MAX: usize = 10_000;
 /// The maximum length of a name, an address and a zone.
 const TEXT_BYTES_MAX: usize = 255;
@@ -138,7 +138,7 @@ fn reports(set: &Name, messages: Vec<v1::ShardReport>) -> Result<Vec<ShardReport
 fn report(set: &Name, message: &v1::ShardReport) -> Result<ShardReport, ConvertError> {
     let partition = partition_id(&message.partition, "partition").ok();
     let Some(partition) = partition.filter(|id| id.network == *set) else {
-        let rule = format!("must be that of a shard in the response, such as {set}/0");
+        let rule = format!("must be that of a shard in the response, which begins with {set}/");
         return Err(ConvertError::new("partition", rule));
     };
     if message.token <= 0 {

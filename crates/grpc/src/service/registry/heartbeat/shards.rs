@@ -2,10 +2,10 @@
 
 use quorate_core::{
     Epoch, Key, OwnerState, Partition, PartitionId, PartitionState, RecordValue as _, Revision,
-    SessionId, State, digest,
+    SessionId, State, Worker, digest,
     internal::{
         owned_by, replicas,
-        shard_set::{initial_count, lineage},
+        shard_set::{ShardSet, former::is_merged, initial_count},
         status::{self, Report, is_release_known},
     },
 };
@@ -25,7 +25,7 @@ pub(super) struct Owned {
     pub(super) shards: Vec<v1::OwnedShard>,
     /// Changes whenever the worker has something to do.
     pub(super) digest: u64,
-    /// Partitions into which an operator has merged several shards, with the revisions of their records. They are not listed,
+    /// Partitions that have other shards than their own since a merge, with the revisions of their records. They are not listed,
     /// since a report could not release one shard without the others.
     merged: Vec<(PartitionId, Epoch, Revision)>,
 }
@@ -33,7 +33,8 @@ pub(super) struct Owned {
 impl Owned {
     /// Returns reports that give back the merged partitions, once the worker has seen a response without them.
     pub(super) fn give_back_merged(&self, cursor: &Cursor) -> Vec<(PartitionId, Report)> {
-        let error = "it has several shards, which a heartbeat worker cannot serve; `quorate partition split ID` undoes a merge";
+        let error = "it has other shards than its own, since partitions were merged; the cluster repairs that once all coordinators and \
+                     workers are upgraded";
         let seen = self.merged.iter().filter(|(.., modified)| *modified <= cursor.revision);
         seen.map(|(id, epoch, _)| (id.clone(), Report::Failed(*epoch, error.to_owned()))).collect()
     }
@@ -47,32 +48,60 @@ pub(super) struct Reports {
     pub(super) skipped: Vec<String>,
 }
 
-/// Returns whether the worker's name is held by this session.
-pub(super) fn is_registered(state: &State, request: &Heartbeat, session: SessionId) -> bool {
-    state.worker(&request.worker).is_some_and(|worker| worker.session == Some(session))
+/// Returns the worker's record, if this session holds its name.
+pub(super) fn own_worker<'a>(
+    state: &'a State,
+    request: &Heartbeat,
+    session: SessionId,
+) -> Option<&'a Worker> {
+    state
+        .worker(&request.worker)
+        .map(AsRef::as_ref)
+        .filter(|worker: &&Worker| worker.session == Some(session))
+}
+
+/// Returns the set that the worker has registered for, as it was created. It may have been deleted since.
+pub(super) fn served_set(
+    state: &State,
+    request: &Heartbeat,
+    session: SessionId,
+) -> Option<ShardSet> {
+    let worker = own_worker(state, request, session)?;
+    match initial_count(&request.set, &worker.labels) {
+        Some(count) => ShardSet::new(request.set.as_str(), count).ok(),
+        None => ShardSet::named(request.set.as_str()).ok(),
+    }
 }
 
 /// Returns the shards that the worker owns in this session.
 pub(super) fn owned(state: &State, request: &Heartbeat, session: SessionId) -> Owned {
     let mut owned = Owned::default();
-    if !is_registered(state, request, session) {
-        return owned;
-    }
+    let Some(set) = served_set(state, request, session) else { return owned };
 
+    let mut shards = Vec::new();
     for (key, record, partition) in owned_by(state, &request.worker) {
-        if partition.processes.len() > 1 {
-            let merged = key.as_partition().zip(partition.epoch);
-            owned.merged.extend(merged.map(|(id, epoch)| (id, epoch, record.modified)));
+        let id = key.as_partition().filter(|id| id.network == set.name);
+        let Some((id, epoch)) = id.zip(partition.epoch) else { continue };
+        if is_merged(&id, &partition.processes) {
+            owned.merged.push((id, epoch, record.modified));
             continue;
         }
-        let Some(mut shard) = describe(state, request, key, partition) else { continue };
+
         // A release counts only for the latest request, so a worker must learn of each new one.
-        let asked_at = shard.release.then_some(record.modified);
-        shard.release_id = asked_at.map_or(0, release_id);
-        owned.digest = digest(&(owned.digest, shard.shard, shard.token, shard.loading, asked_at));
-        owned.shards.push(shard);
+        let asked_at = (partition.state != PartitionState::Assigned).then_some(record.modified);
+        let shard = v1::OwnedShard {
+            token: epoch.token(),
+            release: asked_at.is_some(),
+            release_id: asked_at.map_or(0, release_id),
+            loading: request.reports_serving && is_loading(state, &id),
+            ..identify(state, request, &set, &id)
+        };
+        owned.digest =
+            digest(&(owned.digest, id.fingerprint(), shard.token, shard.loading, asked_at));
+        shards.push((id, shard));
     }
-    owned.shards.sort_by_key(|shard| shard.shard);
+    shards.sort_by(|(first, _), (second, _)| first.cmp(second));
+    owned.shards = shards.into_iter().map(|(_, shard)| shard).collect();
     owned
 }
 
@@ -81,32 +110,29 @@ fn release_id(asked_at: Revision) -> i64 {
     i64::try_from(asked_at.get()).unwrap_or(i64::MAX)
 }
 
-/// Returns `None` for a partition that is no shard of the worker's set.
-fn describe(
+/// Returns the fields that say which work a shard is.
+fn identify(
     state: &State,
     request: &Heartbeat,
-    key: &Key,
-    partition: &Partition,
-) -> Option<v1::OwnedShard> {
-    let mut shard = v1::OwnedShard {
-        partition: key.text().into_owned(),
-        shard: key.as_partition()?.index(),
-        token: partition.epoch?.token(),
-        release: partition.state != PartitionState::Assigned,
-        shard_count: initial_count(&request.set, &partition.requires)?,
-        ..Default::default()
-    };
+    set: &ShardSet,
+    id: &PartitionId,
+) -> v1::OwnedShard {
+    let mut shard = v1::OwnedShard { partition: id.to_string(), ..Default::default() };
+    if set.is_named {
+        shard.name = id.name().into_owned();
+        shard.lineage = set.lineage(id, &[]);
+        return shard;
+    }
 
-    if request.reports_serving {
-        shard.loading = is_loading(state, &key.as_partition()?);
-    }
+    shard.shard = id.index();
+    shard.shard_count = set.initial_count;
     if request.options.is_resizable {
-        let record = replicas::of_partition(state, &key.as_partition()?);
-        let counts = record.map_or(&[][..], |record| &record.shard_counts);
-        shard.shard_count = counts.last().copied().unwrap_or(shard.shard_count);
-        shard.lineage = lineage(shard.shard, counts);
+        let counts =
+            replicas::of_partition(state, id).map_or(&[][..], |record| &record.shard_counts);
+        shard.shard_count = counts.last().copied().unwrap_or(set.initial_count);
+        shard.lineage = set.lineage(id, counts);
     }
-    Some(shard)
+    shard
 }
 
 /// Sorts out the reports that would change nothing, so that repeating them writes nothing to the log. Apply checks the others

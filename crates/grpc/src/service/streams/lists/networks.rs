@@ -6,7 +6,10 @@ use quorate_control::network::summary;
 use quorate_core::{
     ConnectionId, Key, KeyRange, Kind, Name, Need, Network, Partition, PartitionId,
     RecordValue as _, Resources, State,
-    internal::{Visible, range_need, shard_set::former},
+    internal::{
+        Visible, range_need,
+        shard_set::{ShardSet, former, names},
+    },
 };
 use quorate_plan::internal::{DescribedHold, describe_holds};
 use quorate_proto::{
@@ -41,7 +44,8 @@ impl List for v1::ListNetworksRequest {
 
     fn read(&self, state: &State, header: Header, pager: &mut Pager) -> Outcome<Self> {
         let networks = pager.records(state, &self.range()?, |key, _| {
-            summary(state, &key.id::<Network>()?).as_ref().map(Into::into)
+            let name = key.id::<Network>().filter(|name| former::find(state, name).is_none())?;
+            summary(state, &name).as_ref().map(Into::into)
         });
         Ok(v1::ListNetworksResponse { header, networks })
     }
@@ -64,14 +68,15 @@ impl List for v1::ListShardSetsRequest {
     }
 
     fn read(&self, state: &State, header: Header, pager: &mut Pager) -> Outcome<Self> {
-        let response = Self::Response {
-            header,
-            shard_sets: pager.records(state, &KeyRange::all(Kind::Network), |key, found| {
-                let set = former::of(&key.id::<Network>()?, &Network::of(&found.value)?.spec)?;
-                Some(shard_sets::summary(state, &set))
-            }),
-        };
-        Ok(response)
+        let visible = pager.visible.clone();
+        let shard_sets = pager.section(|start| {
+            let later = names(state).into_iter().filter(move |name| name.as_bytes() >= &start[..]);
+            let shown = later.filter(move |name| visible.may_read(&Key::network(name)));
+            shown
+                .filter_map(|name| ShardSet::get(state, &name))
+                .map(|set| (Key::set(&set.name).bytes, Some(shard_sets::summary(state, &set))))
+        });
+        Ok(Self::Response { header, shard_sets })
     }
 }
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message;
 use quorate_core::{
-    Filter, Key, KeyRange, Record, Revision, State,
+    Filter, Key, KeyRange, Kind, Record, Revision, State,
     internal::{
         gaps::oldest_in,
         partial,
@@ -35,8 +35,8 @@ use crate::service::call::{
 pub(super) struct Query {
     pub(super) view: View,
     pub(super) filter: Filter,
-    /// The network or pool that must exist.
-    pub(super) parent: Option<Key>,
+    /// The set, network or pool that must exist, by each key that its record may have. Empty: none.
+    pub(super) parent: Vec<Key>,
     pub(super) cost: Cost,
     /// 0: the present.
     pub(super) at_revision: u64,
@@ -100,10 +100,14 @@ pub(super) async fn serve<R: Message + 'static>(
     let read = move |state: &State, header: v1::ResponseHeader, _| {
         let rows = Rows::new(state, &query.filter, identity.limited_account(state)?.as_ref());
         let at = query.revision(state, &rows, token.as_ref())?;
-        if let Some(parent) = query.parent.as_ref().filter(|it| !rows.has_record(it, at)) {
+        if let Some(parent) = query.parent.first()
+            && !query.parent.iter().any(|key| rows.has_record(key, at))
+        {
             let when =
                 if at < state.revision() { format!(" at revision {at}") } else { String::new() };
-            return Err(ErrorDetails::new(Reason::NotFound, format!("no {parent}{when}")).into());
+            let or_set = if parent.kind == Kind::Network { "shard set or " } else { "" };
+            let message = format!("no {or_set}{parent}{when}");
+            return Err(ErrorDetails::new(Reason::NotFound, message).into());
         }
 
         let log_index = token.as_ref().map_or(header.log_index, |it| it.log_index);
@@ -125,7 +129,7 @@ impl Query {
             Cost::Row => None,
             Cost::Indexed => Some(PART),
             // Without a network or pool, roles may hide any number of rows.
-            Cost::Page if self.parent.is_some() => {
+            Cost::Page if !self.parent.is_empty() => {
                 Extent::page(self.size()).cost(state, &self.subjects(None))
             }
             Cost::Page | Cost::Scan => Extent::ALL.cost(state, &self.subjects(None)),
@@ -156,7 +160,7 @@ impl Query {
 
         let mut inputs = self.view.local_inputs(&self.filter);
         inputs.extend(rows.foreign_inputs(self.view, at.next()));
-        inputs.extend(self.parent.clone().map(KeyRange::Single));
+        inputs.extend(self.parent.iter().cloned().map(KeyRange::Single));
         // The first change in the history also has the record before it.
         let oldest = Revision(oldest_in(state, inputs).get().saturating_sub(1));
         if at < oldest {
@@ -172,7 +176,7 @@ impl Query {
     fn subjects(&self, token: Option<&Token>) -> KeyRange {
         match (stored_range(&self.view.range(&self.filter)), token) {
             (KeyRange::Prefix(kind, prefix), Some(token)) => {
-                // Ids are ASCII.
+                // Ids are UTF-8, which has no such byte.
                 let end = Bytes::from([&prefix[..], &[u8::MAX]].concat());
                 KeyRange::Bounds { kind, start: prefix.max(token.key.clone()), end }
             }

@@ -5,12 +5,15 @@ use std::{collections::BTreeSet, mem::take};
 use prost::Message as _;
 use quorate_core::{
     AllocationId, Filter, Key, Name, PartitionId, Record, RecordValue as _, State,
-    internal::view::{View, shard_of_key},
+    internal::{
+        shard_set::ShardSet,
+        view::{View, shard_of_key},
+    },
     streams::view::{Grant, Path, Route},
 };
 use quorate_plan::internal::{describe_holds, describe_waits};
 use quorate_proto::{
-    ConvertError,
+    ConvertError, ErrorDetails, Reason,
     convert::{name, write::partition_id},
     v1,
 };
@@ -63,6 +66,7 @@ pub(in crate::service) async fn routes(
     if key.is_some() && filter.network.is_none() {
         return Err(ConvertError::new("network", "required with a key").into());
     }
+    let key = filter.network.clone().zip(key);
     let with_holds = only_at_present(request.with_holds, request.at_revision, "with_holds")?;
 
     let cost = match request.only {
@@ -71,16 +75,14 @@ pub(in crate::service) async fn routes(
         Some(_) => Cost::Row,
         None => Cost::Page,
     };
-    let parent = filter.network.as_ref().map(Key::network);
+    let parent = set_or_network(&filter);
     let query = query!(request, View::Routes, filter, parent, cost);
     let now_ms = reader.coordinator().now_ms();
     let respond = move |listing: &Listing<'_>| {
         let mut response =
             v1::ListRoutesResponse { header: Some(listing.header), ..Default::default() };
         (response.routes, response.next_page_token) = match &key {
-            Some(key) => {
-                (vec![route_of_key(listing, key).ok_or_else(no_shard_set)?], String::new())
-            }
+            Some((set, key)) => (vec![route_of_key(listing, set, key)?], String::new()),
             None => listing.page(|row| Route::of(row).map(v1::Route::from)),
         };
         if with_holds {
@@ -104,7 +106,7 @@ pub(in crate::service) async fn grants(
     let key_prefix = pool.as_ref().map(|it| format!("{it}/")).unwrap_or_default().into();
     let filter = Filter { key_prefix, ..Filter::default() };
     let cost = if tenant.is_some() { Cost::Scan } else { Cost::Page };
-    let parent = pool.as_ref().map(Key::pool);
+    let parent = pool.iter().map(Key::pool).collect();
     let query = query!(request, View::Grants, filter, parent, cost);
     let respond = move |listing: &Listing<'_>| {
         let is_wanted =
@@ -150,7 +152,7 @@ pub(in crate::service) async fn paths(
     }
 
     let cost = if request.only.is_some() { Cost::Indexed } else { Cost::Page };
-    let parent = filter.network.as_ref().map(Key::network);
+    let parent = set_or_network(&filter);
     let query = query!(request, View::Paths, filter, parent, cost);
     let respond = |listing: &Listing<'_>| {
         let mut response =
@@ -184,11 +186,28 @@ fn only_at_present(is_set: bool, at_revision: u64, field: &str) -> Result<bool, 
     }
 }
 
-fn no_shard_set() -> ConvertError {
-    ConvertError::new("network", "must be a shard set, to route a key")
+fn set_or_network(filter: &Filter) -> Vec<Key> {
+    filter.network.iter().flat_map(|name| [Key::network(name), Key::set(name)]).collect()
 }
 
-fn route_of_key(listing: &Listing<'_>, key: &[u8]) -> Option<v1::Route> {
+/// In a named set, a key is the name of a shard.
+fn route_of_key(listing: &Listing<'_>, set: &Name, key: &[u8]) -> Result<v1::Route, Status> {
+    if !ShardSet::get(listing.state, set).is_some_and(|found| found.is_named) {
+        let no_set = || ConvertError::new("network", "must be a shard set, to route a key");
+        return Ok(hashed_route(listing, key).ok_or_else(no_set)?);
+    }
+
+    let name = str::from_utf8(key).map_err(|_| ConvertError::new("key", "must be text"))?;
+    let id = PartitionId::named(set.clone(), name)
+        .map_err(|fault| ConvertError::new("key", fault.to_string()))?;
+    let row = listing.rows.get(&Key::of::<Route>(&id), listing.at);
+    let route = row.and_then(|row| Route::of(&row.value).map(v1::Route::from));
+    Ok(route.ok_or_else(|| {
+        ErrorDetails::new(Reason::NotFound, format!("there is no partition {id}"))
+    })?)
+}
+
+fn hashed_route(listing: &Listing<'_>, key: &[u8]) -> Option<v1::Route> {
     let mut all = listing.rows.list(View::Routes, &listing.subjects, listing.at).peekable();
     let first = Route::of(&all.peek()?.1.value)?;
     let shard = shard_of_key(key, first.shard_count)?;
