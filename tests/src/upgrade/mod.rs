@@ -3,7 +3,7 @@
 //! 1. Under old coordinators, a library program of each release starts, and each worker is upgraded and rolled back.
 //! 2. Under mixed workers, each coordinator is upgraded (the first also rolled back). In every mixed state,
 //!    leadership is transferred between all pairs, and each member is killed while it leads. The feature
-//!    level rises after the last upgrade, and not before.
+//!    level rises after the last upgrade, and not before. The leader then converts the shard sets that no old worker serves.
 //! 3. Under new coordinators, the workers are upgraded, with rollbacks in between.
 //! 4. The job's stateful processes are sharded, and another old program starts.
 //!
@@ -17,6 +17,7 @@ mod job;
 mod leaders;
 mod once;
 mod programs;
+mod sets;
 mod tls;
 pub mod worker;
 
@@ -36,6 +37,7 @@ use crate::{
 use job::Job;
 use once::Once;
 use programs::Programs;
+use sets::Sets;
 use tls::Tls;
 
 /// Clients that write without a session, and with one.
@@ -156,6 +158,7 @@ pub async fn replace_one_by_one(
     let once = Once::start(&cluster, SESSIONS).await?;
     let mut job = Job::start(&cluster, binaries)?;
     let load = Load::start(&cluster, CLIENTS);
+    let sets = Sets::start(&cluster, binaries)?;
     let mut programs = Programs::new(&cluster, binaries)?;
     programs.start("old", Release::Old)?;
     say(programs.start("new", Release::New)?);
@@ -167,6 +170,7 @@ pub async fn replace_one_by_one(
     restart(&mut cluster, MemberId(3), new).await?;
     let new_level = wait_raised(&cluster).await?;
     say(format!("coordinator 3 is new: feature level {new_level}; {}", clients.progress()?));
+    say(sets.check_converted()?);
 
     job.apply(Release::Old)?;
     job.apply(Release::New)?;
@@ -175,6 +179,7 @@ pub async fn replace_one_by_one(
     say(format!("resharded: {}", job.progress()?));
     replace_workers(&mut job, WORKERS_RESHARDED, say)?;
     say(programs.start("late-old", Release::Old)?);
+    let sets = sets.end()?;
     let programs = programs.end()?;
     let job = job.end().await?;
     load.go_on(WRITES_PER_STEP, &cluster).await?;
@@ -194,6 +199,7 @@ pub async fn replace_one_by_one(
     say(once);
     say(job);
     say(programs);
+    say(sets);
     Ok(())
 }
 

@@ -15,7 +15,7 @@ use anyhow::{Context as _, Result, ensure};
 use quorate_core::{Level, SETTINGS};
 use serde_json::Value;
 
-use crate::stored::{member::Member, migration::Migration};
+use crate::stored::{conversion::Sets, member::Member, migration::Migration};
 
 /// Fields that differ from run to run, or are sentences: these keep their type.
 const VARIABLE: &[&str] = &[
@@ -62,10 +62,11 @@ pub(crate) fn compare_except(
     migration: Option<&Migration>,
     skipped: &[&str],
 ) -> Result<()> {
+    let sets = Sets::recorded_in(list);
     let mut differences = Vec::new();
     for block in format!("\n{list}").split("\n$ ").skip(1) {
         let (line, answer) = block.split_once('\n').context("a command has an answer")?;
-        if skipped.iter().any(|start| line.starts_with(start)) {
+        if skipped.iter().any(|start| line.starts_with(start)) || sets.is_refused(line) {
             continue;
         }
         let (shown, code) = answer.rsplit_once("exit ").context("an answer ends with its code")?;
@@ -77,9 +78,15 @@ pub(crate) fn compare_except(
         }
 
         let mut today = objects(&today.stdout);
-        let shown = objects(shown);
+        let mut shown = objects(shown);
+        sets.hide_form(line, &mut shown);
+        sets.hide_form(line, &mut today);
         if let Some(migration) = migration {
             migration.undo(&mut today, &shown);
+            if migration.has_conversion {
+                sets.hide_conversion(&mut shown);
+                sets.hide_conversion(&mut today);
+            }
         }
         if line == "settings list" {
             // Later releases add settings.

@@ -19,7 +19,7 @@ use quorate_tests::wait::until_ok;
 use serde_json::{Value, json};
 
 use crate::stored::{
-    Release,
+    Release, conversion,
     dataset::Dataset,
     job::rows,
     member::{Member, words},
@@ -49,11 +49,12 @@ impl Drop for Sidecar {
 
 #[test]
 #[ignore = "slow"]
-fn a_data_directory_with_leases_links_and_standbys_opens_whole() -> Result<()> {
+fn a_data_directory_with_leases_links_and_standbys_opens_whole_and_converts() -> Result<()> {
     for &release in Release::WITH_HOLDERS {
         let member = HOLDERS.open(release)?;
         check_as_recorded(&member)?;
         HOLDERS.compare(release, &member)?;
+        conversion::convert_in_place(&member)?;
     }
     Ok(())
 }

@@ -1,17 +1,20 @@
-//! What the upgrade to feature level 10 adds to stored data: one revision, which creates the links of its connections.
+//! The revisions that an upgrade adds to stored data: one that creates the links of its connections at feature level 10, and
+//! one for each shard set that is converted at level 13.
 
 use anyhow::Result;
 use serde_json::Value;
 
-use crate::stored::member::Member;
+use crate::stored::{conversion, member::Member};
 
 /// The most that a link counts against a quota.
 const LINK_BYTES_MAX: u64 = 1 << 10;
 
-/// That revision, and the number of its links.
+/// What those revisions have added.
 pub(crate) struct Migration {
-    revision: u64,
+    /// The last revision of the release.
+    released: u64,
     links: u64,
+    pub(crate) has_conversion: bool,
 }
 
 fn is_link(change: &Value) -> bool {
@@ -22,19 +25,38 @@ impl Migration {
     /// Waits for the upgrade. Returns `None` if it has added nothing.
     pub(crate) fn of(member: &Member) -> Result<Option<Self>> {
         member.wait_newest_level()?;
-        let history = member.succeed("history")?.json()?;
-        Ok(history.last().and_then(|event| {
-            let changes = event["changes"].as_array().filter(|it| it.iter().all(is_link))?;
-            Some(Self { revision: event["revision"].as_u64()?, links: changes.len() as u64 })
-        }))
+        conversion::wait_for_idle_sets(member)?;
+
+        let mut migration = Self { released: 0, links: 0, has_conversion: false };
+        for event in member.succeed("history")?.json()?.iter().rev() {
+            let Some((changes, revision)) =
+                event["changes"].as_array().zip(event["revision"].as_u64())
+            else {
+                break;
+            };
+            if event["label"] == "converter" {
+                migration.has_conversion = true;
+            } else if changes.iter().all(is_link) {
+                migration.links += changes.len() as u64;
+            } else {
+                break;
+            }
+            migration.released = revision - 1;
+            // The links come first.
+            if migration.links > 0 {
+                break;
+            }
+        }
+        Ok((migration.released > 0).then_some(migration))
     }
 
     /// Takes it out of the objects that a command prints today.
     pub(crate) fn undo(&self, today: &mut Vec<Value>, released: &[Value]) {
-        today.retain(|it| it["revision"] != self.revision || it["type"] != "changes");
+        let is_added = |it: &Value| it["revision"].as_u64() > Some(self.released);
+        today.retain(|it| !is_added(it) || it["type"] != "changes");
         for (is, was) in today.iter_mut().zip(released) {
-            if is["revision"] == self.revision {
-                is["revision"] = (self.revision - 1).into();
+            if is_added(is) {
+                is["revision"] = self.released.into();
                 if let Some(records) = is["records"].as_u64() {
                     is["records"] = (records - self.links).into();
                 }
@@ -42,10 +64,15 @@ impl Migration {
                     changes.retain(|it| !is_link(it));
                 }
             }
-            for field in ["used_bytes", "store_used_bytes"] {
-                let added = is[field].as_u64().and_then(|it| it.checked_sub(was[field].as_u64()?));
-                if added.is_some_and(|it| it <= self.links * LINK_BYTES_MAX) {
-                    is[field] = was[field].clone();
+            for field in ["/used_bytes", "/store_used_bytes", "/class_bytes/data"] {
+                let Some((is, was)) = is.pointer_mut(field).zip(was.pointer(field)) else {
+                    continue;
+                };
+                let Some((now, then)) = is.as_u64().zip(was.as_u64()) else { continue };
+                // A record takes less space than a network.
+                if now <= then + self.links * LINK_BYTES_MAX && (now >= then || self.has_conversion)
+                {
+                    *is = was.clone();
                 }
             }
         }

@@ -5,6 +5,7 @@
 
 mod answers;
 mod checkpoints;
+mod conversion;
 mod crashes;
 mod dataset;
 mod dated;

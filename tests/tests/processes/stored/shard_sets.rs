@@ -16,7 +16,7 @@ use quorate_tests::{command::Ran, wait::until_ok};
 use serde_json::{Value, json};
 
 use crate::stored::{
-    Release,
+    Release, conversion,
     dataset::Dataset,
     holders::{Sidecar, expect, expect_ready_standbys, post, start_sidecar},
     job::rows,
@@ -28,11 +28,12 @@ const ORDERS: &str = "partition list --network orders";
 
 #[test]
 #[ignore = "slow"]
-fn a_data_directory_with_shard_sets_and_heartbeat_workers_opens_whole() -> Result<()> {
+fn a_data_directory_with_shard_sets_and_heartbeat_workers_opens_whole_and_converts() -> Result<()> {
     Release::each(Release::WITH_HEARTBEATS, |release| {
         let member = SHARD_SETS.open(release)?;
         check_as_recorded(&member)?;
-        SHARD_SETS.compare(release, &member)
+        SHARD_SETS.compare(release, &member)?;
+        conversion::convert_in_place(&member)
     })
 }
 
@@ -57,6 +58,10 @@ fn released_heartbeat_workers_keep_their_tokens_and_complete_a_move() -> Result<
 
         let stale = write_fenced(&member, moving)?;
         assert!(stale.stdout.contains("STALE_EPOCH"), "{stale:?}");
+
+        // A heartbeat worker has no library to upgrade.
+        conversion::wait_converted(&member, &"orders".into())?;
+        assert_eq!(write_fenced(&member, &kept[0])?.code, 200);
         Ok(())
     })
 }
@@ -87,6 +92,7 @@ fn a_backup_keeps_the_options_the_pin_and_the_resize_of_shard_sets() -> Result<(
         let response = first.beat(&member, &[])?;
         assert_eq!(response["expired"], true, "a restore ends every session: {response}");
         let shards = first.wait_for_shards(&member, 2)?;
+        conversion::wait_converted(&member, &"orders".into())?;
         assert_eq!(write_fenced(&member, &shards[0])?.code, 200);
         Ok(())
     })
@@ -143,7 +149,8 @@ fn finish_resize(member: &Member) -> Result<()> {
     until_ok(|| {
         expect(member, "partition list --network carts", "/status", vec!["serving"; 4].into())?;
         expect_ready_standbys(member, 4)
-    })
+    })?;
+    conversion::wait_converted(member, &"carts".into())
 }
 
 fn pinned(member: &Member) -> Result<Vec<String>> {
