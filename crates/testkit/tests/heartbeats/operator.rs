@@ -1,15 +1,18 @@
 //! Runs one seed: starts the workers, disturbs them and the coordinators, repairs everything, and has the workers leave.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use quorate::{Client, Shards};
-use quorate_core::{MemberId, Name, ShardSetOptions, State, fixtures::name};
+use quorate_core::{
+    MemberId, Name, Partition, PartitionId, ShardSetOptions, State, fixtures::name,
+};
 use quorate_testkit::SimCluster;
 use tokio::time::{Instant, sleep};
 
 use crate::{
+    copy::Copy,
     worker::Worker,
-    world::{SET, SHARDS, Use, Verdict, World, partition},
+    world::{LIBRARY, SET, SHARDS, Use, Verdict, World, address},
 };
 
 const ACTIONS: u32 = 25;
@@ -17,43 +20,59 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(25);
 /// How long a user waits for a recovery or a stop. The cluster tries a worker whose loads have failed again after 30 s.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
-struct Operator {
-    world: World,
-    cluster: SimCluster,
-    client: Client,
+pub(crate) struct Operator {
+    pub(crate) world: World,
+    pub(crate) cluster: SimCluster,
+    pub(crate) client: Client,
     workers: Vec<Worker>,
-    /// A copy of the library that shares the set.
-    copy: Shards,
+    /// The copy of the library that shares a hashed set.
+    hashed_copy: Option<Shards>,
+    /// Those that share a named set. They are restarted as soon as they end.
+    pub(crate) copies: Vec<Arc<Copy>>,
 }
 
-pub(crate) async fn run(seed: u64) -> Verdict {
-    let world = World::new(seed);
-    let cluster = SimCluster::serving(3).await;
-    let client = cluster.program().connect();
+/// Runs a seed with a hashed set.
+pub(crate) async fn run(world: World) -> Verdict {
+    let mut operator = Operator::new(&world).await;
+    let client = operator.client.clone();
     client.create_shard_set(&name(SET), SHARDS, ShardSetOptions::default()).await.unwrap();
-    let workers = ["a", "b", "c"].map(|name| Worker::start(&world, cluster.program(), name)).into();
-    let copy = client.shards(SET, SHARDS).resizable().serve_at("library:1").await.unwrap();
+    operator.start_workers();
+    let copy = client.shards(SET, SHARDS).resizable().serve_at(address(LIBRARY));
+    operator.hashed_copy = Some(copy.await.unwrap());
 
-    let mut operator = Operator { world, cluster, client, workers, copy };
     for _ in 0..ACTIONS {
-        operator.watch(operator.world.millis(0..1_500)).await;
+        operator.watch(world.millis(0..1_500)).await;
         operator.act().await;
         operator.replace_gone_workers();
     }
-    operator.finish().await;
-    operator.world.verdict()
+    operator.finish().await
 }
 
 impl Operator {
-    async fn act(&mut self) {
-        let shard = self.world.draw(0..SHARDS);
+    pub(crate) async fn new(world: &World) -> Self {
+        let cluster = SimCluster::serving(3).await;
+        Self {
+            world: world.clone(),
+            client: cluster.program().connect(),
+            cluster,
+            workers: Vec::new(),
+            hashed_copy: None,
+            copies: Vec::new(),
+        }
+    }
+
+    pub(crate) fn start_workers(&mut self) {
+        for name in ["a", "b", "c"] {
+            self.workers.push(Worker::start(&self.world, self.cluster.program(), name));
+        }
+    }
+
+    pub(crate) async fn act(&mut self) {
+        let shard = self.world.draw_partition();
         let chosen = self.world.draw(0..3) as usize;
         let worker = name(&format!("{SET}.{}", self.workers[chosen].name));
         match self.world.draw(0..22) {
-            0..=3 => self.request(
-                "move",
-                self.client.move_partitions(vec![partition(shard)], Some(&worker)),
-            ),
+            0..=3 => self.request("move", self.client.move_partitions(vec![shard], Some(&worker))),
             4..=10 => self.move_and_change_mind(shard, &worker).await,
             11 => self.request("evict", self.client.evict_worker(&worker)),
             12 => self.request("resize", self.client.resize_shard_set(&name(SET), 2 * SHARDS)),
@@ -93,8 +112,7 @@ impl Operator {
     }
 
     /// Asks for a release, withdraws that, and asks again.
-    async fn move_and_change_mind(&self, shard: u32, target: &Name) {
-        let id = partition(shard);
+    async fn move_and_change_mind(&mut self, id: PartitionId, target: &Name) {
         let Some(owner) = self.state().partition(&id).and_then(|it| it.owner.clone()) else {
             return;
         };
@@ -138,18 +156,16 @@ impl Operator {
         tokio::spawn(async move { drop(call.await) });
     }
 
-    fn replace_gone_workers(&mut self) {
+    pub(crate) fn replace_gone_workers(&mut self) {
         for worker in self.workers.iter_mut().filter(|worker| worker.is_gone()) {
             *worker = Worker::start(&self.world, self.cluster.program(), &worker.name);
         }
     }
 
-    async fn finish(&mut self) {
-        self.world.calm_down();
+    pub(crate) async fn finish(mut self) -> Verdict {
+        self.world.set_calm(true);
         self.expect("all shards are served", |operator| {
-            let state = operator.state();
-            let shards = (0..).take_while(|shard| state.partition(&partition(*shard)).is_some());
-            operator.uses().len() == shards.count()
+            operator.uses().len() == operator.state().all::<Partition>().count()
         })
         .await;
 
@@ -159,12 +175,13 @@ impl Operator {
         self.expect("no worker has a session", |operator| {
             let state = operator.state();
             let mut labels = state.sessions_after(None).map(|(_, session)| &session.label);
-            labels.all(|label| !label.starts_with("worker") || label.contains("library"))
+            labels.all(|label| !label.starts_with("worker") || label.contains(LIBRARY))
         })
         .await;
+        self.world.verdict()
     }
 
-    async fn expect(&self, what: &'static str, holds: impl Fn(&Self) -> bool) {
+    pub(crate) async fn expect(&mut self, what: &'static str, holds: impl Fn(&Self) -> bool) {
         let give_up = Instant::now() + WAIT_MAX;
         while !holds(self) {
             if Instant::now() > give_up {
@@ -175,25 +192,30 @@ impl Operator {
     }
 
     /// Lets time pass under the oracle.
-    async fn watch(&self, time: Duration) {
+    pub(crate) async fn watch(&mut self, time: Duration) {
         let until = Instant::now() + time;
         while Instant::now() < until {
             sleep(CHECK_INTERVAL).await;
             self.world.check(&self.uses(), &self.state());
+            for copy in self.copies.iter_mut().filter(|copy| !copy.program.is_alive()) {
+                *copy = Copy::start(&self.world, self.cluster.program(), &copy.name);
+            }
         }
     }
 
-    fn uses(&self) -> Vec<Use> {
+    pub(crate) fn uses(&self) -> Vec<Use> {
         let mut uses: Vec<_> = self.workers.iter().flat_map(Worker::uses).collect();
-        for shard in self.copy.owned().into_iter().filter(|shard| shard.is_owned()) {
-            let token = shard.epoch().token();
-            uses.push(Use { worker: "library".to_owned(), shard: shard.number(), token });
+        uses.extend(self.copies.iter().flat_map(|copy| copy.uses()));
+        let hashed = self.hashed_copy.iter().flat_map(Shards::owned);
+        for shard in hashed.filter(|shard| shard.is_owned()) {
+            let partition = PartitionId::new(name(SET), shard.number());
+            uses.push(Use { worker: LIBRARY.to_owned(), partition, token: shard.epoch().token() });
         }
         uses
     }
 
     /// Returns the newest state of any coordinator.
-    fn state(&self) -> State {
+    pub(crate) fn state(&self) -> State {
         let views = self.cluster.nodes().map(|node| node.coordinator().view());
         views.max_by_key(|view| view.state.revision()).unwrap().state.clone()
     }

@@ -1,4 +1,6 @@
 //! A worker that follows the rules of the manual. It loads and saves in the background, and either may fail.
+//!
+//! In a named set, it counts a hit for each shard that it serves, before each request.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -8,14 +10,18 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use quorate_proto::v1::{HeartbeatRequest, HeartbeatResponse, ShardReport, ShardReportType};
+use quorate_core::PartitionId;
+use quorate_proto::v1::{
+    HeartbeatRequest, HeartbeatResponse, OwnedShard, ShardReport, ShardReportType,
+};
 use quorate_testkit::SimProgram;
 use tokio::time::{Instant, sleep, sleep_until};
 use tonic::Code;
 
 use crate::{
     calls::Calls,
-    world::{SET, SHARDS, Use, World, partition},
+    ledger::StateId,
+    world::{SET, Use, World, address},
 };
 
 /// One run of a worker.
@@ -27,24 +33,28 @@ pub(crate) struct Worker {
 
 #[derive(Default)]
 struct Memory {
-    shards: BTreeMap<u32, Shard>,
+    shards: BTreeMap<PartitionId, Shard>,
     valid_until: Option<Instant>,
     /// The reports that no response has acknowledged.
     reports: Vec<ShardReport>,
     /// Whether it names the requests that it answers. Then it repeats a release for as long as the shard is listed.
     names_requests: bool,
     /// The latest request to release each shard.
-    requests: BTreeMap<u32, i64>,
-    repeated: BTreeMap<u32, ShardReport>,
+    requests: BTreeMap<PartitionId, i64>,
+    repeated: BTreeMap<PartitionId, ShardReport>,
     /// The shards that it has given back, with their tokens.
-    failed: BTreeSet<(u32, i64)>,
+    failed: BTreeSet<(PartitionId, i64)>,
     is_leaving: bool,
     has_left: bool,
 }
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 struct Shard {
     token: i64,
+    /// The key of its state in the database.
+    key: String,
+    /// What it has loaded, in a named set.
+    state: Option<StateId>,
     phase: Phase,
 }
 
@@ -60,6 +70,7 @@ impl Worker {
         let request = HeartbeatRequest {
             set: SET.to_owned(),
             name: name.to_owned(),
+            address: address(name),
             reports_serving: world.draw(0..2) == 0,
             resizable: true,
             ..Default::default()
@@ -80,9 +91,9 @@ impl Worker {
         }
         let shards = memory.shards.iter();
         shards
-            .map(|(number, shard)| Use {
+            .map(|(id, shard)| Use {
                 worker: self.name.clone(),
-                shard: *number,
+                partition: id.clone(),
                 token: shard.token,
             })
             .collect()
@@ -107,6 +118,7 @@ async fn run(
         let next_report = {
             let mut memory = memory.lock();
             memory.finish_work(&world);
+            memory.count_hits(&world);
             memory.add_wrong_report(&world);
             request.reports.clone_from(&memory.reports);
             request.reports.extend(memory.repeated.values().cloned());
@@ -150,11 +162,11 @@ impl Memory {
         self.valid_until = Some(sent + Duration::from_millis(response.valid_for_ms));
         self.has_left = response.left;
 
-        let is_listed = |number: u32, token: i64| {
-            response.shards.iter().any(|listed| listed.shard == number && listed.token == token)
+        let is_listed = |id: &PartitionId, token: i64| {
+            response.shards.iter().any(|listed| id_of(listed) == *id && listed.token == token)
         };
-        self.shards.retain(|number, shard| is_listed(*number, shard.token));
-        self.repeated.retain(|number, report| is_listed(*number, report.token));
+        self.shards.retain(|id, shard| is_listed(id, shard.token));
+        self.repeated.retain(|id, report| is_listed(id, report.token));
         if was_suspended && !self.shards.is_empty() {
             world.count("a suspended worker resumes");
         }
@@ -163,30 +175,31 @@ impl Memory {
         }
 
         for listed in &response.shards {
+            let id = id_of(listed);
             if listed.release && self.names_requests {
-                self.requests.insert(listed.shard, listed.release_id);
+                self.requests.insert(id.clone(), listed.release_id);
             }
-            let phase = match self.shards.get(&listed.shard).map(|shard| shard.phase) {
-                None if listed.release => {
-                    self.report(listed.shard, listed.token, ShardReportType::Released);
-                    continue;
+            match self.shards.get_mut(&id) {
+                None if listed.release => self.report(id, listed.token, ShardReportType::Released),
+                None if self.failed.contains(&(id.clone(), listed.token)) => {}
+                None => {
+                    let phase = Phase::LoadingUntil(now + world.millis(0..300));
+                    let key = listed.lineage[0].clone();
+                    self.shards.insert(id, Shard { token: listed.token, key, state: None, phase });
                 }
-                None if self.failed.contains(&(listed.shard, listed.token)) => continue,
-                None => Phase::LoadingUntil(now + world.millis(0..300)),
-                Some(Phase::Serving | Phase::LoadingUntil(_)) if listed.release => {
-                    Phase::SavingUntil(now + world.millis(0..1_500))
+                Some(shard) if listed.release && !matches!(shard.phase, Phase::SavingUntil(_)) => {
+                    shard.phase = Phase::SavingUntil(now + world.millis(0..1_500));
                 }
-                Some(phase) => phase,
-            };
-            self.shards.insert(listed.shard, Shard { token: listed.token, phase });
+                Some(_) => {}
+            }
         }
     }
 
     /// Completes the loads and saves that are due.
     fn finish_work(&mut self, world: &World) {
         let now = Instant::now();
-        for (number, Shard { token, phase }) in self.shards.clone() {
-            let event = match phase {
+        for (id, mut shard) in self.shards.clone() {
+            let event = match shard.phase {
                 Phase::LoadingUntil(at) | Phase::SavingUntil(at) if at > now => continue,
                 Phase::Serving => continue,
                 Phase::LoadingUntil(_) if world.fault("a load fails", 3) => ShardReportType::Failed,
@@ -197,13 +210,36 @@ impl Memory {
                 Phase::SavingUntil(_) => ShardReportType::Released,
             };
 
-            self.shards.remove(&number);
+            let token = shard.token;
+            self.shards.remove(&id);
             match event {
-                ShardReportType::Failed => _ = self.failed.insert((number, token)),
-                ShardReportType::Released => world.count("a shard is released"),
-                _ => _ = self.shards.insert(number, Shard { token, phase: Phase::Serving }),
+                ShardReportType::Failed => _ = self.failed.insert((id.clone(), token)),
+                ShardReportType::Released => {
+                    if let Some(state) = shard.state {
+                        let hits = world.ledger().hits(state);
+                        world.save(state, hits, token);
+                    }
+                    world.count("a shard is released");
+                }
+                _ => {
+                    if world.is_named() && shard.state.is_none() {
+                        shard.state = Some(world.ledger().load(id.clone(), &shard.key, token));
+                    }
+                    self.shards.insert(id.clone(), Shard { phase: Phase::Serving, ..shard });
+                }
             }
-            self.report(number, token, event);
+            self.report(id, token, event);
+        }
+    }
+
+    fn count_hits(&self, world: &World) {
+        if self.valid_until <= Some(Instant::now()) {
+            return;
+        }
+        for shard in self.shards.values() {
+            if let (Phase::Serving, Some(state)) = (shard.phase, shard.state) {
+                world.ledger().hit(state, shard.token);
+            }
         }
     }
 
@@ -211,14 +247,13 @@ impl Memory {
     fn add_wrong_report(&mut self, world: &World) {
         let serving = self.shards.iter().find(|(_, shard)| matches!(shard.phase, Phase::Serving));
         let Some((_, &Shard { token, .. })) = serving else { return };
-        let number = world.draw(0..SHARDS);
+        let id = world.draw_partition();
         // Nobody could tell that a report is wrong if the shard was asked for.
         let was_asked_for = |shard: &Shard| matches!(shard.phase, Phase::SavingUntil(_));
         let may_be_asked_for =
-            self.shards.get(&number).is_some_and(was_asked_for) || !self.reports.is_empty();
+            self.shards.get(&id).is_some_and(was_asked_for) || !self.reports.is_empty();
         if !may_be_asked_for && world.fault("a report is wrong", 10) {
-            let partition = partition(number).to_string();
-            let mut report = ShardReport { partition, token, ..Default::default() };
+            let mut report = ShardReport { partition: id.to_string(), token, ..Default::default() };
             report.set_type(ShardReportType::Released);
             self.reports.push(report);
         }
@@ -232,15 +267,18 @@ impl Memory {
         ends.min()
     }
 
-    fn report(&mut self, shard: u32, token: i64, event: ShardReportType) {
-        let mut report =
-            ShardReport { partition: partition(shard).to_string(), token, ..Default::default() };
+    fn report(&mut self, id: PartitionId, token: i64, event: ShardReportType) {
+        let mut report = ShardReport { partition: id.to_string(), token, ..Default::default() };
         report.set_type(event);
         report.error = "disk full\nat line 1".to_owned();
-        report.release_id = self.requests.get(&shard).copied().unwrap_or(0);
+        report.release_id = self.requests.get(&id).copied().unwrap_or(0);
         if event == ShardReportType::Released && report.release_id != 0 {
-            self.repeated.insert(shard, report.clone());
+            self.repeated.insert(id, report.clone());
         }
         self.reports.push(report);
     }
+}
+
+fn id_of(listed: &OwnedShard) -> PartitionId {
+    PartitionId::parse(&listed.partition).unwrap()
 }

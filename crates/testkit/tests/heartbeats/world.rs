@@ -1,19 +1,55 @@
 //! What the workers of one seed share: the dice, and the oracle.
 //!
 //! The oracle: while a worker may act for a shard, no coordinator has committed anything that ends this ownership, and no other
-//! worker acts for it. A shard's tokens only grow.
+//! worker acts for it. A shard's tokens only grow. `grants` and `ledger` have further rules.
 
-use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+    sync::Arc,
+    time::Duration,
+};
 
-use parking_lot::Mutex;
-use quorate_core::{PartitionId, State, fixtures::name};
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
+use quorate_core::{PartitionId, SessionId, State, fixtures::name};
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use tokio::time::Instant;
 
+use crate::{
+    grants::{Cause, Grants},
+    ledger::{Ledger, StateId},
+};
+
 pub(crate) const SET: &str = "carts";
+/// The first count of the hashed set.
 pub(crate) const SHARDS: u32 = 8;
+/// The names that the named set can have. Some look like numbers, ids, or the escaped forms of others.
+pub(crate) const NAMES: [&str; 9] =
+    ["acme", "0", "42", "042", "a", "a/b", "a%2Fb", "carts/42", "größe x->y"];
+/// The names of the library's copies begin with this.
+pub(crate) const LIBRARY: &str = "library";
+
 /// The rule that a shard stays with a worker that uses it.
 pub(crate) const TAKEN: &str = "taken while in use";
+pub(crate) const TWO_OWNERS: &str = "two owners";
+/// The rule that a healthy owner saves a partition before its ownership ends.
+pub(crate) const UNSAVED: &str = "ended before its save";
+
+/// What a seed runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Variant {
+    Hashed,
+    Named,
+    /// A planted mistake: the workers of the named set do not save a partition that was removed.
+    NamedWithSkippedSaves,
+}
+
+/// A violation of a rule.
+#[derive(Debug)]
+pub(crate) struct Finding {
+    pub(crate) rule: &'static str,
+    pub(crate) text: String,
+}
 
 /// The first violation of each rule, and how often each event occurred.
 #[derive(Debug, Default)]
@@ -26,7 +62,7 @@ pub(crate) struct Verdict {
 #[derive(Debug)]
 pub(crate) struct Use {
     pub(crate) worker: String,
-    pub(crate) shard: u32,
+    pub(crate) partition: PartitionId,
     pub(crate) token: i64,
 }
 
@@ -37,23 +73,53 @@ struct Shared {
     random: StdRng,
     began: Instant,
     is_calm: bool,
-    highest_tokens: BTreeMap<u32, i64>,
+    variant: Variant,
+    /// The names of the named set, after the editor's latest change.
+    names: BTreeSet<String>,
+    highest_tokens: BTreeMap<PartitionId, i64>,
+    grants: Grants,
+    ledger: Ledger,
+    /// The sessions of copies that were killed, paused or cut off.
+    endangered: BTreeSet<SessionId>,
     verdict: Verdict,
 }
 
-pub(crate) fn partition(shard: u32) -> PartitionId {
-    PartitionId::new(name(SET), shard)
+/// Returns the id of the shard with this name or number.
+pub(crate) fn partition(shard: &str) -> PartitionId {
+    PartitionId::named(name(SET), shard).unwrap()
+}
+
+pub(crate) fn address(worker: &str) -> String {
+    format!("{worker}:1")
 }
 
 impl World {
-    pub(crate) fn new(seed: u64) -> Self {
+    pub(crate) fn new(seed: u64, variant: Variant) -> Self {
         Self(Arc::new(Mutex::new(Shared {
             random: StdRng::seed_from_u64(seed),
             began: Instant::now(),
             is_calm: false,
+            variant,
+            names: BTreeSet::new(),
             highest_tokens: BTreeMap::new(),
+            grants: Grants::default(),
+            ledger: Ledger::default(),
+            endangered: BTreeSet::new(),
             verdict: Verdict::default(),
         })))
+    }
+
+    pub(crate) fn is_named(&self) -> bool {
+        self.0.lock().variant != Variant::Hashed
+    }
+
+    /// Draws a partition that the set may have.
+    pub(crate) fn draw_partition(&self) -> PartitionId {
+        if self.is_named() {
+            partition(NAMES[self.draw(0..NAMES.len().try_into().unwrap()) as usize])
+        } else {
+            PartitionId::new(name(SET), self.draw(0..SHARDS))
+        }
     }
 
     pub(crate) fn draw(&self, range: Range<u32>) -> u32 {
@@ -73,9 +139,44 @@ impl World {
         happens
     }
 
-    /// Ends all faults.
-    pub(crate) fn calm_down(&self) {
-        self.0.lock().is_calm = true;
+    /// Turns all faults off or on.
+    pub(crate) fn set_calm(&self, is_calm: bool) {
+        self.0.lock().is_calm = is_calm;
+    }
+
+    pub(crate) fn is_calm(&self) -> bool {
+        self.0.lock().is_calm
+    }
+
+    pub(crate) fn names(&self) -> BTreeSet<String> {
+        self.0.lock().names.clone()
+    }
+
+    pub(crate) fn set_names(&self, names: BTreeSet<String>) {
+        let mut shared = self.0.lock();
+        tracing::info!(at = ?shared.began.elapsed(), ?names);
+        shared.names = names;
+    }
+
+    /// Notes that a session may expire through no fault of the library.
+    pub(crate) fn endanger(&self, session: SessionId) {
+        self.0.lock().endangered.insert(session);
+    }
+
+    pub(crate) fn ledger(&self) -> MappedMutexGuard<'_, Ledger> {
+        MutexGuard::map(self.0.lock(), |shared| &mut shared.ledger)
+    }
+
+    /// Like [`Ledger::save`], with the planted mistake.
+    pub(crate) fn save(&self, state: StateId, hits: u64, token: i64) {
+        let partition = self.ledger().partition(state).clone();
+        if !self.names().contains(&*partition.name()) {
+            self.count("a removed partition is saved");
+            if self.0.lock().variant == Variant::NamedWithSkippedSaves {
+                return;
+            }
+        }
+        self.ledger().save(state, hits, token);
     }
 
     pub(crate) fn count(&self, what: &'static str) {
@@ -92,29 +193,57 @@ impl World {
 
     /// Checks what the workers use against the newest state of any coordinator.
     pub(crate) fn check(&self, uses: &[Use], state: &State) {
+        self.follow(state);
         for (at, used) in uses.iter().enumerate() {
-            if let Some(other) = uses[..at].iter().find(|other| other.shard == used.shard) {
-                let finding =
-                    format!("{} and {} use shard {}", used.worker, other.worker, used.shard);
-                self.violation("two owners", &finding);
+            if let Some(other) = uses[..at].iter().find(|other| other.partition == used.partition) {
+                self.violation(TWO_OWNERS, &format!("{used:?} and {other:?}"));
             }
 
-            let highest = self.0.lock().highest_tokens.insert(used.shard, used.token);
+            let highest = self.0.lock().highest_tokens.insert(used.partition.clone(), used.token);
             if highest > Some(used.token) {
                 self.violation("a token went back", &format!("{used:?} after {highest:?}"));
             }
 
             // The coordinator that has applied the grant may have crashed since.
             let knows_grant = state.revision().get() >= used.token.unsigned_abs();
-            let owned = state.partition(&partition(used.shard)).filter(|it| it.owner.is_some());
+            let owned = state.partition(&used.partition).filter(|it| it.owner.is_some());
             let token = owned.and_then(|it| it.epoch).map(|epoch| epoch.token());
-            if knows_grant && token != Some(used.token) {
+            let is_fenced = self.0.lock().grants.is_fenced(&used.partition, used.token);
+            if knows_grant && token != Some(used.token) && !is_fenced {
                 self.violation(TAKEN, &format!("{used:?}, but the registry has {token:?}"));
             }
         }
     }
 
+    /// Judges the ownerships that have ended since the last call.
+    fn follow(&self, state: &State) {
+        let mut shared = self.0.lock();
+        for ending in shared.grants.follow(state) {
+            tracing::info!(at = ?shared.began.elapsed(), ?ending);
+            // The calls of a heartbeat worker are never reliable.
+            let may_expire = !ending.owner.worker.as_str().contains(LIBRARY)
+                || shared.endangered.contains(&ending.owner.session);
+            match ending.cause {
+                Cause::SetDeleted => shared.ledger.excuse(ending),
+                Cause::SessionEnded if may_expire => shared.ledger.excuse(ending),
+                Cause::SessionEnded | Cause::Released => shared.ledger.require_saved(&ending),
+            }
+        }
+        drop(shared);
+        self.collect_findings();
+    }
+
+    fn collect_findings(&self) {
+        let mut findings = std::mem::take(&mut self.0.lock().grants.findings);
+        findings.append(&mut self.ledger().findings);
+        for Finding { rule, text } in findings {
+            self.violation(rule, &text);
+        }
+    }
+
     pub(crate) fn verdict(&self) -> Verdict {
+        self.ledger().check_loads();
+        self.collect_findings();
         std::mem::take(&mut self.0.lock().verdict)
     }
 }
