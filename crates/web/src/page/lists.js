@@ -27,7 +27,7 @@ export async function workers(place, signal, access) {
     { name: "Usage", value: (row) => pairs(row.observed?.usage), isOptional: true },
     { name: "Address", value: (row) => row.address },
     { name: "Capacity", value: (row) => pairs(row.capacity), isOptional: true },
-    { name: "Components", value: (row) => row.components?.join(" ") || "any" },
+    { name: "Components", value: (row) => row.components?.join(" "), isOptional: true },
     { name: "Labels", value: (row) => pairs(row.labels), isOptional: true },
   ], { key: (row) => row.name, version: (row) => `${row.state} ${row.partitions}`, empty: "No workers. Start one with `quorate worker run --name NAME --components FILE`." });
   const cordoned = el("p", { class: "warn", id: "cordons" });
