@@ -70,7 +70,8 @@ impl List for v1::ListShardSetsRequest {
     fn read(&self, state: &State, header: Header, pager: &mut Pager) -> Outcome<Self> {
         let visible = pager.visible.clone();
         let shard_sets = pager.section(|start| {
-            let later = names(state).into_iter().filter(move |name| name.as_bytes() >= &start[..]);
+            let later =
+                names(state).into_iter().filter(move |name| name.as_str().as_bytes() >= &start[..]);
             let shown = later.filter(move |name| visible.may_read(&Key::network(name)));
             shown
                 .filter_map(|name| ShardSet::get(state, &name))
