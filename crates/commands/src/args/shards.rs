@@ -103,7 +103,7 @@ pub(crate) struct ShardsSync {
     /// List what would be added and removed, but change nothing
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Accept an empty list, and one that removes most of the set
+    /// Accept an empty list, and one that removes more than half of the set
     #[arg(long)]
     pub(crate) force: bool,
     /// Take each line exactly as it is, with any spaces, quotes, commas and invisible characters
@@ -175,7 +175,7 @@ name and repeated names are ignored. Exit code 2, and no change, if a line is no
 looks like a mistake: JSON, a table, a comment, quotes or invisible characters.
 
 An export that fails often leaves an empty or partial list. So without --force, the exit code is 1
-and nothing changes if the list is empty, or would remove most of the set.
+and nothing changes if the list is empty, or would remove more than half of the set.
 
 If the command is interrupted, run it again.
 
