@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use quorate_client::{Client, Reason, registry::shard_sets::ShardSetOptions};
 use quorate_core::{
-    MemberId,
+    ApplyNetwork, Command, Key, MemberId, RegisterWorker,
     fixtures::{name, partition},
+    internal::shard_set::{SETS_LABEL, ShardSet, former},
 };
 use quorate_testkit::{
     SimCluster,
@@ -17,6 +18,8 @@ use tonic::{Code, Status};
 
 use crate::{
     clients::assert_error,
+    commands::{done, until_state},
+    common::{cluster_before_upgrade, least_visits, upgrade},
     raw::{must, send},
 };
 
@@ -367,17 +370,113 @@ async fn a_drained_worker_that_leaves_is_asked_again_for_what_it_could_not_save(
 
 #[tokio::test(crate = "simulated")]
 async fn a_merged_partition_is_given_back_with_the_cause() {
-    let (cluster, client) = cluster_with_set(2).await;
+    let cluster = cluster_before_upgrade().await;
+    let client = cluster.client();
+    client.create_shard_set(&name("carts"), 2, ShardSetOptions::default()).await.unwrap();
     let mut worker = Worker::new(&cluster, 1, "a");
     worker.own(2).await;
-    client.merge_partitions(vec![partition("carts/0"), partition("carts/1")]).await.unwrap();
+
+    // A coordinator of 0.6.0 merges the partitions.
+    let coordinator = cluster.node(1).coordinator();
+    let mut spec = former::spec(&ShardSet::new("carts", 2).unwrap());
+    spec.policy.partitions = 1;
+    let basis = coordinator.view().state.get(&Key::network(&name("carts"))).map(|it| it.modified);
+    let merge = ApplyNetwork { name: name("carts"), spec, assignment: vec![0, 0], basis };
+    done(coordinator, Command::ApplyNetwork(merge)).await;
 
     until("the route shows the cause", async || {
         let shards = worker.beat().await["shards"].as_array().unwrap().clone();
         assert!(shards.iter().all(|shard| shard["release"] == true), "{shards:?}");
         worker.report(shards.iter().map(|shard| report(shard, "released")).collect()).await;
         let routes = client.list_routes(Some(&name("carts"))).await.unwrap().value;
-        routes.iter().any(|route| route.error.contains("several shards"))
+        routes.iter().any(|route| route.error.contains("partitions were merged"))
     })
     .await;
+    assert_eq!(client.get_shard_set(&name("carts")).await.unwrap().value.unowned, 2);
+}
+
+#[tokio::test(crate = "simulated")]
+async fn a_worker_that_an_old_coordinator_registered_keeps_its_tokens_through_the_conversion() {
+    let mut cluster = cluster_before_upgrade().await;
+    let carts = name("carts");
+    cluster.client().create_shard_set(&carts, 2, ShardSetOptions::default()).await.unwrap();
+    let mut worker = Worker::new(&cluster, 1, "a").with("capacity", json!(2));
+    let shards = worker.own(2).await;
+
+    let coordinator = cluster.node(1).coordinator();
+    let mut record = coordinator.view().state.worker(&name("carts.a")).unwrap().as_ref().clone();
+    record.labels.remove(SETS_LABEL.0);
+    let registration = RegisterWorker {
+        name: name("carts.a"),
+        session: record.session.unwrap(),
+        address: record.address,
+        capacity: record.capacity,
+        labels: record.labels,
+    };
+    done(coordinator, Command::RegisterWorker(registration)).await;
+    upgrade(&mut cluster).await;
+
+    worker.channel = cluster.channel(MemberId(1));
+    assert_eq!(worker.beat().await["shards"], json!(shards));
+    until_state(cluster.node(1).coordinator(), |state| state.get(&Key::set(&carts)).is_some())
+        .await;
+    assert_eq!(worker.beat().await["shards"], json!(shards));
+}
+
+#[tokio::test(crate = "simulated")]
+async fn a_removed_name_is_listed_for_release_until_that_is_reported_and_no_other_changes() {
+    let cluster = SimCluster::serving(3).await;
+    let client = cluster.client();
+    let carts = name("carts");
+    client.create_named_shard_set(&carts, ShardSetOptions::default()).await.unwrap();
+    client.add_shards(&carts, ["eu/größe", "42"]).await.unwrap();
+    let mut worker = Worker::new(&cluster, 1, "a");
+    let shards = worker.own(2).await;
+    let fields = ["name", "shard", "shard_count", "lineage"];
+    assert_eq!(json!(fields.map(|field| &shards[0][field])), json!(["42", null, null, ["42"]]));
+    assert_eq!(shards[1]["lineage"], json!(["eu%2Fgröße"]));
+
+    client.remove_shards(&carts, ["eu/größe"]).await.unwrap();
+    assert_eq!(worker.beat().await["shards"][1]["release"], true);
+    let asked = worker.report(report(&shards[1], "save_failed")).await["shards"][1].take();
+    assert_eq!((&asked["release"], &asked["token"]), (&json!(true), &shards[1]["token"]));
+    let token = asked["token"].as_i64().unwrap();
+    let fenced = client.transaction().guard_token(partition("carts/eu/größe"), token);
+    fenced.put("saved", "state").commit().await.unwrap();
+
+    // The name returns before its release.
+    client.add_shards(&carts, ["eu/größe"]).await.unwrap();
+    assert_eq!(worker.beat().await["shards"][1]["release"], true);
+    worker.report(report(&asked, "released")).await;
+    let again = worker.own(2).await;
+    assert_eq!(again[0], shards[0]);
+    assert!(again[1]["release"] == false && again[1]["token"].as_i64() > Some(token), "{again:?}");
+}
+
+#[tokio::test(crate = "simulated")]
+async fn a_worker_of_a_hashed_set_is_refused_by_a_named_set_that_replaces_it() {
+    let (cluster, client) = cluster_with_set(1).await;
+    let mut worker = Worker::new(&cluster, 1, "a");
+    assert_eq!(worker.own(1).await[0]["name"], Value::Null);
+    client.delete_shard_set(&name("carts")).force().await.unwrap();
+    let deleted = worker.beat().await["shards"][0].take();
+    worker.report(report(&deleted, "released")).await;
+
+    client.create_named_shard_set(&name("carts"), ShardSetOptions::default()).await.unwrap();
+    let refusal = worker.refusal().await;
+    assert!(refusal.message().contains("created again as a named set"), "{refusal}");
+}
+
+#[tokio::test(crate = "simulated")]
+async fn an_idle_heartbeat_costs_the_same_in_a_large_set_and_reads_its_shards_once() {
+    let mut costs = Vec::new();
+    for (size, capacity) in [(100, 4), (3_000, 4), (100, 100)] {
+        let cluster = SimCluster::serving(1).await;
+        let client = cluster.client();
+        client.create_shard_set(&name("carts"), size, ShardSetOptions::default()).await.unwrap();
+        let mut worker = Worker::new(&cluster, 1, "a").with("capacity", json!(capacity));
+        worker.own(capacity).await;
+        costs.push(least_visits(async || drop(worker.beat().await)).await);
+    }
+    assert!(costs[1] <= costs[0] + 10 && costs[2] <= costs[0] + 150, "{costs:?}");
 }

@@ -3,5 +3,6 @@
 mod heartbeats;
 mod ownership;
 mod shaping;
+mod shard_names;
 mod shard_sets;
 mod workers;

@@ -2,13 +2,19 @@
 
 use futures::future::join_all;
 use quorate_client::{Error, Reason, registry::shard_sets::ShardSetOptions};
-use quorate_core::{ApplyOutcome, fixtures::name, internal::shard_set::ShardSet};
+use quorate_core::{MemberId, fixtures::name};
 use quorate_testkit::{
     SimCluster,
     internal::{simulated, until},
 };
+use serde_json::json;
+use tonic::Code;
 
-use crate::commands::network;
+use crate::{
+    commands::network,
+    common::cluster_before_upgrade,
+    raw::{must, send},
+};
 
 fn options(change: impl FnOnce(&mut ShardSetOptions)) -> ShardSetOptions {
     let mut options = ShardSetOptions::default();
@@ -16,7 +22,7 @@ fn options(change: impl FnOnce(&mut ShardSetOptions)) -> ShardSetOptions {
     options
 }
 
-fn refusal<T: std::fmt::Debug>(outcome: Result<T, Error>) -> (Reason, String) {
+pub(super) fn refusal<T: std::fmt::Debug>(outcome: Result<T, Error>) -> (Reason, String) {
     let error = outcome.unwrap_err();
     (error.reason().unwrap(), error.field().to_owned())
 }
@@ -44,13 +50,6 @@ async fn of_concurrent_creations_one_wins_and_only_those_with_its_count_succeed(
         }
     }
     assert_eq!(creations, 1);
-
-    // A released library applies the same network.
-    let spec = quorate_core::internal::shard_set::former::spec(
-        &ShardSet::new("carts", set.count).unwrap(),
-    );
-    let applied = cluster.client().apply_network(&name("carts"), spec).await.unwrap();
-    assert_eq!(applied.value.outcome, ApplyOutcome::Unchanged);
 }
 
 #[tokio::test(crate = "simulated")]
@@ -120,4 +119,80 @@ async fn a_dry_run_is_refused_like_the_resize_and_changes_nothing() {
     assert_eq!(refusal(in_use), (Reason::PreconditionFailed, "force".to_owned()));
     assert_eq!(client.delete_shard_set(&carts).force().await.unwrap().value.set.workers, 1);
     assert_eq!(client.list_shard_sets().await.unwrap().value, []);
+}
+
+#[tokio::test(crate = "simulated")]
+async fn no_call_for_networks_applies_to_a_set_in_either_form() {
+    for cluster in [cluster_before_upgrade().await, SimCluster::serving(1).await] {
+        let client = cluster.client();
+        let channel = cluster.channel(MemberId(1));
+        let carts = name("carts");
+        client.create_shard_set(&carts, 4, ShardSetOptions::default()).await.unwrap();
+
+        let spec = json!({ "processes": [{ "id": "p", "component": "test" }] });
+        let named = json!({ "name": "carts" });
+        let described = json!({ "name": "carts", "spec": spec });
+        let split = json!({ "partition": "carts/0", "into": 2 });
+        let merge = json!({ "partitions": ["carts/0", "carts/1"] });
+        for (method, request) in [
+            ("network/apply", &described),
+            ("network/plan", &described),
+            ("definition/apply", &described),
+            ("definition/plan", &described),
+            ("network/draw", &named),
+            ("network/scale", &named),
+            ("network/plan-scale", &named),
+            ("network/delete", &named),
+            ("partition/split", &split),
+            ("partition/plan-split", &split),
+            ("partition/merge", &merge),
+            ("partition/plan-merge", &merge),
+            ("sender/authorize", &json!({ "network": "carts" })),
+        ] {
+            let refused = send(&channel, method, request).await.unwrap_err();
+            assert!(refused.message().contains("carts is a shard set"), "{method}: {refused}");
+        }
+        assert_eq!(refusal(client.get_network(&carts).await).0, Reason::PreconditionFailed);
+        assert_eq!(refusal(client.get_definition(&carts).await).0, Reason::PreconditionFailed);
+        assert_eq!(client.list_networks().await.unwrap().value, []);
+
+        let partitions = must(&channel, "partition/list", json!({})).await["partitions"].take();
+        assert_eq!(partitions[3]["processes"], json!([]));
+        assert_eq!(partitions[3]["demand"], json!({ "shards": 1 }));
+        let changed = client.update_shard_set(&carts, options(|it| it.standbys = Some(1))).await;
+        assert_eq!(client.list_shard_sets().await.unwrap().value, [changed.unwrap().value.set]);
+        assert_eq!(client.delete_shard_set(&carts).await.unwrap().value.set.count, 4);
+        assert_eq!(client.list_partitions(None).await.unwrap().value, []);
+    }
+}
+
+#[tokio::test(crate = "simulated")]
+async fn an_old_library_configures_a_set_that_is_a_network_and_is_told_to_upgrade_for_a_record() {
+    let create = json!({ "name": "carts", "count": 4 });
+    let get = json!({ "name": "carts" });
+
+    // Like a library of 0.6.0, these calls advertise no feature level.
+    let old = cluster_before_upgrade().await;
+    let channel = old.channel(MemberId(1));
+    must(&channel, "partition/create-shard-set", create.clone()).await;
+    must(&channel, "network/get", get.clone()).await;
+    let spec = must(&channel, "definition/get", get.clone()).await["spec"].take();
+    let options = json!({ "ownership": { "warm_up_ms": 5 } });
+    must(
+        &channel,
+        "definition/apply",
+        json!({ "name": "carts", "spec": spec, "options": options }),
+    )
+    .await;
+    let set = old.client().get_shard_set(&name("carts")).await.unwrap().value;
+    assert_eq!(set.options.warm_up_ms, Some(5));
+
+    let new = SimCluster::serving(1).await;
+    let channel = new.channel(MemberId(1));
+    must(&channel, "partition/create-shard-set", create).await;
+    for method in ["network/get", "definition/get"] {
+        let refused = send(&channel, method, &get).await.unwrap_err();
+        assert_eq!(refused.code(), Code::FailedPrecondition);
+        assert!(refused.message().contains("upgrade its Quorate library"), "{refused}");
+    }
 }

@@ -399,7 +399,10 @@ fn partition_status() -> impl Strategy<Value = PartitionStatus> {
 }
 
 fn partition_id() -> impl Strategy<Value = PartitionId> {
-    (name(), any::<u32>()).prop_map(|(network, index)| PartitionId::new(network, index))
+    prop_oneof![
+        (name(), any::<u32>()).prop_map(|(network, index)| PartitionId::new(network, index)),
+        (name(), "[a-zö/ %]{1,12}").prop_map(|(set, text)| PartitionId::named(set, &text).unwrap()),
+    ]
 }
 
 fn process_throughput() -> impl Strategy<Value = ProcessThroughput> {

@@ -135,6 +135,9 @@ fn of_networks(all: &mut Requests) {
         "Ownership/Pin": MovePartitionsRequest { partitions: vec![p()] };
         "Ownership/Ready": ReleasePartitionRequest { partition: p(), epoch: epoch() };
         "Ownership/Resume": MovePartitionsRequest { partitions: vec![p()] };
+        "Partition/AddShards": AddShardsRequest { name: "set".into() };
+        "Partition/RemoveShards": RemoveShardsRequest { name: "set".into() };
+        "Partition/SyncShards": SyncShardsRequest { name: "set".into() };
         "Partition/Balance": BalanceRequest {};
         "Partition/CreateShardSet": CreateShardSetRequest { name: "set".into(), count: 1 };
         "Partition/DeleteShardSet": DeleteShardSetRequest { name: "set".into() };

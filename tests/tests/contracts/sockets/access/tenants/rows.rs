@@ -266,6 +266,11 @@ fn of_shard_sets() -> Vec<Row> {
         Owner "partition/heartbeat" { "set": set, "name": "a" }
         Owner "partition/heartbeat" { "set": set, "name": "a", "leaving": true }
         Operators "partition/heartbeat" { "set": set, "name": "b" }
+        Owner "partition/create-shard-set" { "name": "payroll-named", "named": true }
+        Owner "partition/add-shards" { "name": "payroll-named", "names": ["a", "b"] }
+        Owner "partition/sync-shards" { "name": "payroll-named", "names": ["a"], "dry_run": true }
+        Owner "partition/sync-shards" { "name": "payroll-named", "names": ["a"] }
+        Owner "partition/remove-shards" { "name": "payroll-named", "names": ["a"] }
         Owner "partition/delete-shard-set" { "name": set }
     }
 }
