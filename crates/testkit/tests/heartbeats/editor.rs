@@ -3,7 +3,8 @@
 use std::{collections::BTreeSet, fmt::Debug, time::Duration};
 
 use quorate::Client;
-use quorate_core::{Name, Reason, ShardSetOptions, fixtures::name};
+use quorate_core::{Name, ShardSetOptions, fixtures::name};
+use quorate_proto::Reason;
 use quorate_testkit::SimProgram;
 use tokio::time::sleep;
 

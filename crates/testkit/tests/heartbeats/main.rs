@@ -31,12 +31,12 @@ use quorate_testkit::simulate;
 use crate::world::{UNSAVED, Variant, Verdict, World};
 
 fn run(seed: u64, variant: Variant) -> Verdict {
-    let simulation = async move {
+    let simulation = async move || {
         let world = World::new(seed, variant);
         if world.is_named() { names::run(world).await } else { operator::run(world).await }
     };
     // A seed repeats its execution only on a fresh thread.
-    let running = thread::spawn(move || simulate(seed, simulation).unwrap());
+    let running = thread::spawn(move || simulate(seed, simulation()).unwrap());
     running.join().unwrap_or_else(|_| Verdict {
         findings: [("panic", "see above".to_owned())].into(),
         counts: BTreeMap::new(),
