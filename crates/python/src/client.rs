@@ -26,7 +26,7 @@ use crate::{
     runtime::{InRuntime, runtime},
     session::Session,
     shard_sets::ShardSets,
-    shards::{Router, ShardOptions, Shards},
+    shards::{Router, ShardOptions, Shards, shard_set},
     singleton::Singleton,
     stateful::{Calls, StatefulShards},
     text::{Text, name},
@@ -255,11 +255,11 @@ impl Client {
         &self,
         py: Python<'_>,
         name: &str,
-        count: u32,
+        count: Option<u32>,
         address: String,
         options: ShardOptions,
     ) -> PyResult<Py<PyAny>> {
-        let (set, face) = (self.hosted(py, options.ttl)?.shards(name, count), self.face);
+        let (set, face) = (shard_set(&self.hosted(py, options.ttl)?, name, count), self.face);
         let (has_task, (calls, queue)) = (options.has_task, Calls::new(face));
         let mut set = options.apply(set)?;
         if has_task {
@@ -275,12 +275,12 @@ impl Client {
         &self,
         py: Python<'_>,
         name: &str,
-        count: u32,
+        count: Option<u32>,
         address: String,
         options: ShardOptions,
     ) -> PyResult<Py<PyAny>> {
-        let set = self.hosted(py, options.ttl)?.shards(name, count);
-        self.face.run(py, StatefulShards::serve(set, address, options, self.face)?)
+        let set = shard_set(&self.hosted(py, options.ttl)?, name, count);
+        self.face.run(py, StatefulShards::serve(set, count.is_none(), address, options, self.face)?)
     }
 
     fn cordon(
@@ -334,8 +334,8 @@ impl Client {
         self.face.run(py, pools::list(self.client.checked()?.clone()))
     }
 
-    fn router(&self, py: Python<'_>, name: &str, count: u32) -> PyResult<Py<PyAny>> {
-        let (set, face) = (self.embedded()?.shards(name, count), self.face);
+    fn router(&self, py: Python<'_>, name: &str, count: Option<u32>) -> PyResult<Py<PyAny>> {
+        let (set, face) = (shard_set(&self.embedded()?, name, count), self.face);
         face.run(py, async move { Ok(Router::new(set.router().await?, face)) })
     }
 

@@ -65,7 +65,12 @@ impl From<quorate::Error> for CallError {
     fn from(error: quorate::Error) -> Self {
         match error {
             quorate::Error::Call(error) => error.into(),
-            quorate::Error::Invalid(_) => Self::new("Rejected", error),
+            quorate::Error::Invalid(_) | quorate::Error::SetReplaced { .. } => {
+                Self::new("Rejected", error)
+            }
+            quorate::Error::NoSuchShard { .. } => {
+                Self { reason: "NOT_FOUND", ..Self::new("NotFound", error) }
+            }
             _ => Self::new("Unavailable", error),
         }
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use pyo3::prelude::*;
-use quorate_client::registry::shard_sets::{ShardSetOptions, ShardSetSummary};
+use quorate_client::registry::shard_sets::{ChangedShards, ShardSetOptions, ShardSetSummary};
 use serde_json::{Value, json};
 
 use crate::{client::seconds, face::CallAdapter, runtime::InRuntime, text::name};
@@ -27,15 +27,48 @@ struct Options {
 
 #[pymethods]
 impl ShardSets {
+    /// Without a count, it creates a named set.
     fn create(
         &self,
         py: Python<'_>,
         set: &str,
-        count: u32,
+        count: Option<u32>,
         options: Options,
     ) -> PyResult<Py<PyAny>> {
-        let call = self.client.checked()?.create_shard_set(&name(set)?, count, options.read()?);
+        let client = self.client.checked()?;
+        let call = match count {
+            Some(count) => client.create_shard_set(&name(set)?, count, options.read()?),
+            None => client.create_named_shard_set(&name(set)?, options.read()?),
+        };
         self.face.run(py, async move { Ok(fields(&call.await?.value.set).to_string()) })
+    }
+
+    fn add(&self, py: Python<'_>, set: &str, names: Vec<String>) -> PyResult<Py<PyAny>> {
+        let call = self.client.checked()?.add_shards(&name(set)?, names);
+        self.face.run(py, async move { Ok(changes(call.await?.value)) })
+    }
+
+    fn remove(&self, py: Python<'_>, set: &str, names: Vec<String>) -> PyResult<Py<PyAny>> {
+        let call = self.client.checked()?.remove_shards(&name(set)?, names);
+        self.face.run(py, async move { Ok(changes(call.await?.value)) })
+    }
+
+    fn sync(
+        &self,
+        py: Python<'_>,
+        set: &str,
+        names: Vec<String>,
+        dry_run: bool,
+        force: bool,
+    ) -> PyResult<Py<PyAny>> {
+        let mut call = self.client.checked()?.sync_shards(&name(set)?, names);
+        if dry_run {
+            call = call.dry_run();
+        }
+        if force {
+            call = call.force();
+        }
+        self.face.run(py, async move { Ok(changes(call.await?.value)) })
     }
 
     fn get(&self, py: Python<'_>, set: &str) -> PyResult<Py<PyAny>> {
@@ -86,10 +119,16 @@ fn millis(time: f64) -> PyResult<u64> {
     Ok(u64::try_from(seconds(time)?.as_micros().div_ceil(1_000)).unwrap_or(u64::MAX))
 }
 
+/// Returns the fields of `quorate.ChangedShards`.
+fn changes(changed: ChangedShards) -> (Vec<String>, Vec<String>, u32) {
+    (changed.added, changed.removed, changed.count)
+}
+
 fn fields(set: &ShardSetSummary) -> Value {
     let in_seconds = |ms: Option<u64>| ms.map(|ms| Duration::from_millis(ms).as_secs_f64());
     json!({
         "name": set.name,
+        "named": set.is_named,
         "count": set.count,
         "initial_count": set.initial_count,
         "restart_grace": in_seconds(set.options.restart_grace_ms),

@@ -4,10 +4,13 @@ use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use futures::future::join_all;
 use parking_lot::Mutex;
-use pyo3::{exceptions::PyRuntimeError, prelude::*};
+use pyo3::{
+    exceptions::{PyAttributeError, PyRuntimeError, PyTypeError},
+    prelude::*,
+};
 use quorate::{
-    Route, ShardEvent, ShardGuard, ShardSet, WarmUps,
-    internal::{guard_holding, route_holding, task_released},
+    Route, ShardEvent, ShardGuard, ShardId, ShardSet, WarmUps,
+    internal::{guard_holding, number_of_key, route_holding, task_released},
 };
 use tokio::{
     sync::{mpsc, oneshot},
@@ -17,6 +20,7 @@ use tokio_util::sync::DropGuard;
 
 use crate::{
     client::seconds,
+    error::CallError,
     face::{CallAdapter, wait},
     record::Record,
     runtime::InRuntime,
@@ -24,6 +28,44 @@ use crate::{
     text::Text,
     transaction::Transaction,
 };
+
+/// A shard's number, or its name in a named set.
+#[derive(Clone, FromPyObject, IntoPyObject)]
+pub(crate) enum NumberOrName {
+    Number(u32),
+    Name(String),
+}
+
+impl NumberOrName {
+    /// `number` is called only for a hashed shard.
+    pub(crate) fn of(is_named: bool, name: &str, number: impl FnOnce() -> u32) -> Self {
+        if is_named { Self::Name(name.to_owned()) } else { Self::Number(number()) }
+    }
+
+    /// Returns the value of a property `number`, which a named shard does not have.
+    pub(crate) fn number(&self) -> PyResult<u32> {
+        match self {
+            Self::Number(number) => Ok(*number),
+            Self::Name(name) => Err(PyAttributeError::new_err(format!(
+                "shard {name:?} is in a named set, and has no number; use `name` or `lineage`"
+            ))),
+        }
+    }
+}
+
+impl From<NumberOrName> for ShardId<'static> {
+    fn from(id: NumberOrName) -> Self {
+        match id {
+            NumberOrName::Number(number) => number.into(),
+            NumberOrName::Name(name) => name.into(),
+        }
+    }
+}
+
+/// Returns the handle of a hashed set, or without a count that of a named one.
+pub(crate) fn shard_set(client: &quorate::Client, name: &str, count: Option<u32>) -> ShardSet {
+    count.map_or_else(|| client.named_shards(name), |count| client.shards(name, count))
+}
 
 /// One shard in one epoch. It may hold a guard, which delays the shard's handoff until it is released.
 #[pyclass(frozen, module = "quorate")]
@@ -36,13 +78,19 @@ pub(crate) struct Shard {
 #[pyclass(frozen, module = "quorate")]
 pub(crate) struct WarmUp {
     face: CallAdapter,
+    id: NumberOrName,
     #[pyo3(get)]
-    number: u32,
+    name: String,
     warm_up: InRuntime<Mutex<Option<quorate::WarmUp>>>,
 }
 
 #[pymethods]
 impl WarmUp {
+    #[getter]
+    fn number(&self) -> PyResult<u32> {
+        self.id.number()
+    }
+
     fn ready(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         let warm_up = self.warm_up.checked()?.lock().take();
         let warm_up =
@@ -112,7 +160,7 @@ pub(crate) struct Shards {
 }
 
 /// Events that Python has not taken yet. `None` marks the end.
-type Ready = Arc<Mutex<VecDeque<Option<ShardEvent>>>>;
+type Ready = Arc<Mutex<VecDeque<Result<Option<ShardEvent>, CallError>>>>;
 /// A local shard, or the address of its owner.
 type Routed = (Option<Shard>, Option<String>);
 
@@ -120,6 +168,7 @@ type Routed = (Option<Shard>, Option<String>);
 enum Request {
     Fill(oneshot::Sender<()>),
     Owned(oneshot::Sender<Vec<quorate::Shard>>),
+    IsReady(oneshot::Sender<bool>),
     Stop,
     Leave(oneshot::Sender<()>),
 }
@@ -138,8 +187,14 @@ impl Shard {
 #[pymethods]
 impl Shard {
     #[getter]
-    fn number(&self) -> u32 {
-        self.shard.0.number()
+    fn number(&self) -> PyResult<u32> {
+        let shard = &self.shard.0;
+        NumberOrName::of(shard.is_named(), shard.name(), || shard.number()).number()
+    }
+
+    #[getter]
+    fn name(&self) -> &str {
+        self.shard.0.name()
     }
 
     #[getter]
@@ -233,30 +288,31 @@ impl Router {
 
 #[pymethods]
 impl Router {
-    fn shard_of(&self, key: Text) -> u32 {
-        self.router.shard_of(key.0)
+    fn shard_of(&self, key: Text) -> PyResult<u32> {
+        number_of_key(&self.router, &key.0)
+            .ok_or_else(|| PyTypeError::new_err("the shards of a named set have no numbers"))
     }
 
     fn try_route(&self, key: Text) -> PyResult<Option<Routed>> {
         Ok(self.router.checked()?.try_route(key.0).map(|route| routed(route, self.face)))
     }
 
-    fn guard(&self, number: u32) -> PyResult<Option<Shard>> {
-        Ok(self.router.checked()?.guard(number).map(|guard| Shard::guarded(guard, self.face)))
+    fn guard(&self, id: NumberOrName) -> PyResult<Option<Shard>> {
+        Ok(self.router.checked()?.guard(id).map(|guard| Shard::guarded(guard, self.face)))
     }
 
     /// `held` are the shards whose guards the request has.
     fn wait_for_guard(
         &self,
         py: Python<'_>,
-        number: u32,
+        id: NumberOrName,
         held: Vec<PyRef<'_, Shard>>,
     ) -> PyResult<Py<PyAny>> {
         let held: Vec<_> = held.iter().map(|shard| shard.shard.0.clone()).collect();
         let router = self.router.checked()?.clone();
         let face = self.face;
         face.run(py, async move {
-            let guard = guard_holding(&router, number, &held).await;
+            let guard = guard_holding(&router, &id.into(), &held).await;
             Ok(guard.map(|guard| Shard::guarded(guard, face)))
         })
     }
@@ -332,6 +388,11 @@ impl Shards {
         Ok(owned.into_iter().map(|shard| Shard::new(shard, self.face)).collect())
     }
 
+    fn is_ready(&self, py: Python<'_>) -> PyResult<bool> {
+        self.face.owner.check()?;
+        Ok(wait(py, self.ask(Request::IsReady))?.unwrap_or(false))
+    }
+
     /// Waits until `take` has an event to return.
     fn fill(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         let filled = self.ask(Request::Fill);
@@ -339,15 +400,16 @@ impl Shards {
     }
 
     /// Returns the next event's kind and shard, or `None` if no event is ready. The shard is `None`
-    /// at the end.
-    fn take(&self) -> PyResult<Option<(&'static str, Option<Shard>)>> {
+    /// at the end. Fails once if the set was replaced.
+    fn take(&self, py: Python<'_>) -> PyResult<Option<(&'static str, Option<Shard>)>> {
         let event = self.ready.checked()?.lock().pop_front();
+        let event = event.transpose().map_err(|error| error.into_exception(py))?;
         Ok(event.map(|event| match event {
             Some(ShardEvent::Gained(shard)) => ("gained", Some(Shard::new(shard, self.face))),
             Some(ShardEvent::Leaving(guard)) => ("leaving", Some(Shard::guarded(guard, self.face))),
             Some(ShardEvent::Lost(shard)) => ("lost", Some(Shard::new(shard, self.face))),
             None => {
-                self.ready.lock().push_back(None);
+                self.ready.lock().push_back(Ok(None));
                 ("", None)
             }
         }))
@@ -368,7 +430,8 @@ impl Shards {
         let warm_up = self.unread_warm_ups.checked()?.lock().pop_front();
         Ok(warm_up.map(|it| WarmUp {
             face: self.face,
-            number: it.number(),
+            id: NumberOrName::of(it.is_named(), it.name(), || it.number()),
+            name: it.name().to_owned(),
             warm_up: InRuntime::new(Mutex::new(Some(it))),
         }))
     }
@@ -402,8 +465,8 @@ async fn serve(
             biased;
             // A `Leaving` that nobody takes would hold its shard for good.
             _ = join_all(waiting.iter_mut().map(oneshot::Sender::closed)), if is_awaited => waiting.clear(),
-            event = shards.next(), if is_awaited => {
-                ready.lock().push_back(event);
+            event = shards.try_next(), if is_awaited => {
+                ready.lock().push_back(event.map_err(CallError::from));
                 waiting.clear();
             }
             request = requests.recv() => match request {
@@ -412,13 +475,14 @@ async fn serve(
                     waiting.extend(ready.lock().is_empty().then_some(reply));
                 }
                 Some(Request::Owned(reply)) => drop(reply.send(shards.owned())),
+                Some(Request::IsReady(reply)) => _ = reply.send(shards.is_ready()),
                 Some(Request::Stop) => shards.stop(),
                 Some(Request::Leave(reply)) => break Some(reply),
                 None => break None,
             },
         }
     };
-    *ready.lock() = VecDeque::from([None]);
+    *ready.lock() = VecDeque::from([Ok(None)]);
     drop((waiting, requests));
     shards.leave().await;
 }

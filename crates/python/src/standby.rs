@@ -5,7 +5,9 @@ use std::time::Duration;
 use pyo3::prelude::*;
 use tokio::time::timeout;
 
-use crate::{client::seconds, face::CallAdapter, runtime::InRuntime, text::Text};
+use crate::{
+    client::seconds, face::CallAdapter, runtime::InRuntime, shards::NumberOrName, text::Text,
+};
 
 /// The argument of `follow`.
 #[pyclass(frozen, module = "quorate")]
@@ -17,8 +19,14 @@ pub(crate) struct Standby {
 #[pymethods]
 impl Standby {
     #[getter]
-    fn number(&self) -> u32 {
-        self.standby.number()
+    fn number(&self) -> PyResult<u32> {
+        let standby = &*self.standby;
+        NumberOrName::of(standby.is_named(), standby.name(), || standby.number()).number()
+    }
+
+    #[getter]
+    fn name(&self) -> &str {
+        self.standby.name()
     }
 
     #[getter]

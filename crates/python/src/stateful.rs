@@ -18,7 +18,7 @@ use crate::{
     error::CallError,
     face::{CallAdapter, wait},
     runtime::InRuntime,
-    shards::{Router, Shard, ShardOptions},
+    shards::{NumberOrName, Router, Shard, ShardOptions},
     standby::Standby,
     state::State,
 };
@@ -26,7 +26,7 @@ use crate::{
 type Outcome = Result<State, JobError>;
 
 /// The saves and tasks that Python runs, by their kind, their shard, and the epoch in which that was loaded.
-type Running = watch::Sender<BTreeSet<(&'static str, u32, Epoch)>>;
+type Running = watch::Sender<BTreeSet<(&'static str, String, Epoch)>>;
 
 /// Lasts until a save or task has returned in Python, where a cancelled one may continue. Until then the shard is not handed
 /// off, and no second call of that kind starts.
@@ -38,8 +38,8 @@ struct Turn {
 
 impl Turn {
     async fn take(running: &Running, kind: &'static str, shard: &quorate::Shard) -> Self {
-        let key = (kind, shard.number(), loaded_in(shard));
-        while !running.send_if_modified(|it| it.insert(key)) {
+        let key = (kind, shard.name().to_owned(), loaded_in(shard));
+        while !running.send_if_modified(|it| it.insert(key.clone())) {
             drop(running.subscribe().wait_for(|it| !it.contains(&key)).await);
         }
         Self { running: running.clone(), kind, shard: guard_of(shard) }
@@ -49,7 +49,7 @@ impl Turn {
 impl Drop for Turn {
     fn drop(&mut self) {
         self.running.send_if_modified(|it| {
-            it.remove(&(self.kind, self.shard.number(), loaded_in(&self.shard)))
+            it.remove(&(self.kind, self.shard.name().to_owned(), loaded_in(&self.shard)))
         });
     }
 }
@@ -63,7 +63,7 @@ struct Pending {
 /// What a call is about.
 #[derive(Clone)]
 enum Subject {
-    Number(u32),
+    Id(NumberOrName),
     Shard(quorate::Shard),
     Standby(quorate::Standby),
 }
@@ -184,12 +184,13 @@ impl StateCall {
         Ok(Some(Standby { face: self.face, standby: InRuntime::new(standby) }))
     }
 
+    /// The shard's number, or its name in a named set.
     #[getter]
-    fn number(&self) -> u32 {
+    fn id(&self) -> NumberOrName {
         match &*self.subject {
-            Subject::Number(number) => *number,
-            Subject::Shard(it) => it.number(),
-            Subject::Standby(it) => it.number(),
+            Subject::Id(id) => id.clone(),
+            Subject::Shard(it) => NumberOrName::of(it.is_named(), it.name(), || it.number()),
+            Subject::Standby(it) => NumberOrName::of(it.is_named(), it.name(), || it.number()),
         }
     }
 
@@ -262,6 +263,7 @@ impl CallQueue {
 impl StatefulShards {
     pub(crate) fn serve(
         set: ShardSet,
+        is_named: bool,
         address: String,
         options: ShardOptions,
         face: CallAdapter,
@@ -286,7 +288,13 @@ impl StatefulShards {
             },
         );
         // Unlike the host's probe, this one also notices threads that compete for the GIL.
-        let probe = move || probe.clone().call("probe", Subject::Number(0), None).map(drop).boxed();
+        let probe = move || {
+            probe
+                .clone()
+                .call("probe", Subject::Id(NumberOrName::Number(0)), None)
+                .map(drop)
+                .boxed()
+        };
         let mut set = paced_by(set.clone_preloaded(), Arc::new(probe));
         if let Some(timeout) = load_timeout {
             set = set.load_timeout(seconds(timeout)?);
@@ -298,9 +306,15 @@ impl StatefulShards {
             set = set.without_periodic_saves();
         }
         if let Some(timeout) = warm_up {
-            set = set.warm_up(seconds(timeout)?, move |number| {
-                preload.clone().call("preload", Subject::Number(number), None)
-            });
+            let preload = move |id| preload.clone().call("preload", Subject::Id(id), None);
+            set = match is_named {
+                true => set.warm_up_by_name(seconds(timeout)?, move |name| {
+                    preload(NumberOrName::Name(name))
+                }),
+                false => set.warm_up(seconds(timeout)?, move |number| {
+                    preload(NumberOrName::Number(number))
+                }),
+            };
         }
         if let Some(count) = standbys {
             set = set.standbys(count, move |it| {
@@ -335,13 +349,15 @@ impl StatefulShards {
         self.shards.checked().is_ok_and(|shards| shards.is_ready())
     }
 
-    /// Yields the shards that have lost their state and a cause, or `None` once this copy has left.
+    /// Yields the fields of `quorate.StateLoss`, or `None` once this copy has left.
     fn lost(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         let shards = Arc::clone(self.shards.checked()?);
         let ended = self.ended.clone();
         self.face.run(py, async move {
             match ended.run_until_cancelled(shards.lost()).await {
-                Some(quorate::Error::StateLost { shards, cause, .. }) => Ok(Some((shards, cause))),
+                Some(quorate::Error::StateLost { shards, cause, names, .. }) => {
+                    Ok(Some((shards, cause, names)))
+                }
                 Some(other) => Err(other.into()),
                 None => Ok(None),
             }

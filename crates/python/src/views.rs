@@ -209,6 +209,7 @@ impl Row for Route {
             "standbys": standbys.collect::<Value>(),
             "moving_to": self.moving_to,
             "error": self.error,
+            "name": self.is_named.then(|| self.partition.name()),
             "shards": self.shards,
             "shard_count": self.shard_count,
         })

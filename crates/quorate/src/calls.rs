@@ -34,8 +34,8 @@ pub use quorate_client::{
         policies::{CordonWorker, ListCordons, ListHolds, PinPartitions, ResumePartitions},
         reshape::{Merge, PlanMerge, PlanSplit, Split},
         shard_sets::{
-            CreateShardSet, DeleteShardSet, GetShardSet, ListShardSets, ResizeShardSet,
-            UpdateShardSet,
+            AddShards, CreateShardSet, DeleteShardSet, GetShardSet, ListShardSets, RemoveShards,
+            ResizeShardSet, SyncShards, UpdateShardSet,
         },
         workers::{
             DrainWorker, LeaveWorker, ListWorkers, MovePartitions, ReleasePartition, ReportLoads,

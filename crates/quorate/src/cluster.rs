@@ -18,7 +18,7 @@ pub use quorate_client::{
     },
     registry::{
         policies::Hold,
-        shard_sets::{ChangedShardSet, ShardSetOptions, ShardSetSummary},
+        shard_sets::{ChangedShardSet, ChangedShards, ShardSetOptions, ShardSetSummary},
     },
     sessions::evictions::EvictedSession,
 };

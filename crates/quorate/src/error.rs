@@ -49,16 +49,41 @@ pub enum Error {
     #[error("the node was shut down or the client was closed")]
     Stopped,
     /// A shard had no owner for the router's whole timeout.
-    #[error("shard {shard} of {set} has had no owner for {waited:.1?}: {cause}")]
+    #[error("shard {} of {set} has had no owner for {waited:.1?}: {cause}", number_or_name(.shard, .name))]
     #[non_exhaustive]
     NoOwner {
         /// The shard set.
         set: String,
-        /// The shard's number.
+        /// The shard's number, or `u32::MAX` in a named set.
         shard: u32,
+        /// The shard's name, in a named set.
+        name: Option<String>,
         /// How long the router waited.
         waited: Duration,
         /// The cause, as far as this process knows it.
+        cause: String,
+    },
+    /// A router was asked for a name that its named set does not have.
+    #[error("shard set {set} has no shard {name:?}: {cause}")]
+    #[non_exhaustive]
+    NoSuchShard {
+        /// The shard set.
+        set: String,
+        /// The name.
+        name: String,
+        /// Why: it was not added, it is invalid, or the set does not exist.
+        cause: String,
+    },
+    /// A worker's set was deleted and created again, with a count or kind that the worker cannot serve. The worker is unready
+    /// until the set fits again.
+    #[error(
+        "shard set {set} was deleted and created again, and this worker cannot serve it: {cause}"
+    )]
+    #[non_exhaustive]
+    SetReplaced {
+        /// The shard set.
+        set: String,
+        /// How it differs.
         cause: String,
     },
     /// A key does not hold the expected JSON.
@@ -90,13 +115,15 @@ pub enum Error {
     #[error(transparent)]
     Lock(LockError),
     /// Shards ended without a complete save, so changes since they were loaded may be lost.
-    #[error("the state of shards {shards:?} of {set} is lost: {cause}")]
+    #[error("the state of shards {} of {set} is lost: {cause}", numbers_or_names(.shards, .names))]
     #[non_exhaustive]
     StateLost {
         /// The shard set.
         set: String,
-        /// The shards' numbers, sorted.
+        /// The shards' numbers, sorted. Empty in a named set.
         shards: Vec<u32>,
+        /// The shards' names, sorted. Empty in a hashed set.
+        names: Vec<String>,
         /// The cause for the first of them. The log has all.
         cause: String,
     },
@@ -136,11 +163,21 @@ impl Error {
             | Self::Start(_)
             | Self::Failed(_)
             | Self::Stopped
+            | Self::NoSuchShard { .. }
+            | Self::SetReplaced { .. }
             | Self::Decode { .. }
             | Self::Encode { .. }
             | Self::StateLost { .. } => false,
         }
     }
+}
+
+fn number_or_name(number: &u32, name: &Option<String>) -> String {
+    name.as_ref().map_or_else(|| number.to_string(), |name| format!("{name:?}"))
+}
+
+fn numbers_or_names(numbers: &[u32], names: &[String]) -> String {
+    if names.is_empty() { format!("{numbers:?}") } else { format!("{names:?}") }
 }
 
 impl From<AcquireError> for Error {

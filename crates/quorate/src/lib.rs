@@ -62,8 +62,8 @@ pub use self::{
     metrics::Metrics,
     session::Session,
     shards::{
-        Route, Router, Shard, ShardEvent, ShardGuard, ShardSet, Shards, Standby, StatefulShardSet,
-        StatefulShards, WarmUp, WarmUps,
+        Route, Router, Shard, ShardEvent, ShardGuard, ShardId, ShardSet, Shards, Standby,
+        StatefulShardSet, StatefulShards, WarmUp, WarmUps,
     },
     singleton::{JobError, Singleton, SingletonContext},
     values::{FollowedMap, ValueEvent, Values, ValuesTransaction, ValuesWatch},
@@ -126,9 +126,9 @@ pub mod internal {
         handle::{from_raw, on_current_runtime, with_probe},
         host::Probe,
         mirror::LiveMirror,
-        shards::external::{OwnerMap, PartitionOwner, counts, enroll, shard_number},
+        shards::external::{enroll, find_set},
         shards::refusal::{Refusal, is_lasting_rejection},
-        shards::router::{guard_holding, route_holding},
+        shards::router::{guard_holding, number_of_key, route_holding},
         shards::shard::{guard_of, lease_ends, loaded_in, task_released},
         shards::stateful::{paced_by, state_of},
     };

@@ -121,18 +121,21 @@ impl<T> LiveTable<T> {
 }
 
 impl LiveTable<Route> {
-    /// Returns the route of a key. `None` unless the table has exactly one network, and that is a shard set.
+    /// Returns the route of a key. `None` unless the table has exactly one network, and that is a shard set. In a named set,
+    /// the key is the name of a shard.
     #[must_use]
     pub fn of_key(&self, key: impl AsRef<[u8]>) -> Option<Arc<Route>> {
         let contents = self.0.borrow();
         let rows = &contents.rows;
         let network = &rows.values().next()?.partition.network;
         let last = rows.values().next_back().filter(|it| it.partition.network == *network)?;
+        if last.is_named {
+            return rows.get(&format!("{network}/{}", str::from_utf8(key.as_ref()).ok()?)).cloned();
+        }
         let shard = shard_of_key(key.as_ref(), last.shard_count)?;
-
-        // A shard is in the partition of its number, unless an operator has merged partitions.
-        let usual = rows.get(&format!("{network}/{shard}"));
-        usual.into_iter().chain(rows.values()).find(|it| it.shards.contains(&shard)).cloned()
+        rows.get(&format!("{network}/{shard}"))
+            .filter(|route| route.shards.contains(&shard))
+            .cloned()
     }
 }
 

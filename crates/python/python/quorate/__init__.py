@@ -28,7 +28,7 @@ from quorate.grants import Grant
 from quorate.network import Network
 from quorate.pool_values import Allocation, Pool, Revocation, Tenant
 from quorate.sessions import Leadership, Lock, Session
-from quorate.shard_sets import ShardSet
+from quorate.shard_sets import ChangedShards, ShardSet
 from quorate.sharding import Route, Router, Shard, ShardEvent, Shards, Standby, StatefulShards, StateLoss, WarmUp
 from quorate.singletons import Singleton, SingletonContext
 from quorate.tables import LiveTable, RouteTable
@@ -43,6 +43,7 @@ __all__ = [
     "Allocation",
     "AppliedNetwork",
     "Change",
+    "ChangedShards",
     "Changes",
     "Client",
     "Condition",

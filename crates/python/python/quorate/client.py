@@ -18,7 +18,7 @@ from quorate.grants import Grant
 from quorate.network import Network
 from quorate.pool_values import Allocation, Amount, Capacity, Pool, Tenant, amounts, change
 from quorate.sessions import Leadership, Lock, Session, _SpareSession, _Turn
-from quorate.shard_sets import ShardSet
+from quorate.shard_sets import ChangedShards, ShardSet, name_list
 from quorate.sharding import Router, Shards
 from quorate.singletons import Singleton, SingletonContext
 from quorate.tables import LiveTable, RouteTable
@@ -328,7 +328,7 @@ class Client:
         release_deadline: float | None = None,
         resizable: bool = False,
     ) -> Shards:
-        """Within the `with`, owns a share of a set of `count` shards, 1 to 4,096. The first copy creates it.
+        """Within the `with`, owns a share of a set of `count` shards, 1 to 100,000. The first copy creates it.
 
         Routers elsewhere get `address`, which must be unique to this process. Other copies take over `ttl` seconds after this
         one dies, is cut off, or blocks its asyncio loop. A shard that moves waits up to `handoff_timeout` for its requests, and
@@ -347,6 +347,37 @@ class Client:
             self.native, name, count, address, ttl, handoff_timeout, force_stop_after=force_stop_after, **copy, **policies
         )
 
+    def named_shards(
+        self,
+        name: str,
+        *,
+        address: str,
+        ttl: float = 10.0,
+        handoff_timeout: float = 10.0,
+        force_stop_after: float | None = None,
+        identity: str | None = None,
+        capacity: int | None = None,
+        zone: str | None = None,
+        restart_grace: float | None = None,
+        warm_up: float | None = None,
+        release_deadline: float | None = None,
+    ) -> Shards:
+        """Like `shards`, for a set whose shards are added and removed by name. The first copy creates it, without shards.
+
+        Routers take a shard's name as the key. The owner of a removed shard saves and releases it, as in a handoff.
+
+        >>> async with client.named_shards("tenants", address="10.0.0.7:8080") as tenants:
+        ...     changed = await client.add_shards("tenants", ["acme"])
+        ...     async with tenants.router.route("acme") as route:
+        ...         print(route.shard.name)
+        acme
+        """
+        copy = {"identity": identity, "capacity": capacity, "zone": zone}
+        policies = {"restart_grace": restart_grace, "warm_up": warm_up, "release_deadline": release_deadline}
+        return Shards(
+            self.native, name, None, address, ttl, handoff_timeout, force_stop_after=force_stop_after, **copy, **policies
+        )
+
     async def create_shard_set(
         self,
         name: str,
@@ -357,7 +388,7 @@ class Client:
         release_deadline: float | None = None,
         standbys: int | None = None,
     ) -> ShardSet:
-        """Creates a set of `count` shards, 1 to 4,096, unless it exists. The options are those of `update_shard_set`.
+        """Creates a set of `count` shards, 1 to 100,000, unless it exists. The options are those of `update_shard_set`.
 
         Raises `Rejected` if it exists with an unrelated count, or with other values of the given options.
 
@@ -366,6 +397,39 @@ class Client:
         """
         times = {"restart_grace": restart_grace, "warm_up": warm_up, "release_deadline": release_deadline}
         return ShardSet(**json.loads(await self.native.shard_sets().create(name, count, {**times, "standbys": standbys})))
+
+    async def create_named_shard_set(
+        self,
+        name: str,
+        *,
+        restart_grace: float | None = None,
+        warm_up: float | None = None,
+        release_deadline: float | None = None,
+        standbys: int | None = None,
+    ) -> ShardSet:
+        """Like `create_shard_set`, for a named set. It has no shards at first."""
+        times = {"restart_grace": restart_grace, "warm_up": warm_up, "release_deadline": release_deadline}
+        return ShardSet(**json.loads(await self.native.shard_sets().create(name, None, {**times, "standbys": standbys})))
+
+    async def add_shards(self, name: str, names: Iterable[str]) -> ChangedShards:
+        """Adds shards to a named set, and skips those that it has.
+
+        A name is text of 1 to 255 bytes without control characters. Any other raises `Rejected`, and nothing changes.
+        """
+        return ChangedShards(*await self.native.shard_sets().add(name, name_list(names)))
+
+    async def remove_shards(self, name: str, names: Iterable[str]) -> ChangedShards:
+        """Removes shards from a named set, and skips those that it lacks. Their owners may still be saving them afterwards."""
+        return ChangedShards(*await self.native.shard_sets().remove(name, name_list(names)))
+
+    async def sync_shards(
+        self, name: str, names: Iterable[str], *, dry_run: bool = False, force: bool = False
+    ) -> ChangedShards:
+        """Adds and removes shards until a named set has exactly these names. With `dry_run`, it only returns what would change.
+
+        Unless `force` is set, it raises `Rejected` for an empty list, and for one that would remove most of the set.
+        """
+        return ChangedShards(*await self.native.shard_sets().sync(name, name_list(names), dry_run, force))
 
     async def shard_set(self, name: str) -> ShardSet:
         """One shard set. Raises `NotFound` if there is none. `routes` has the owners of its shards."""
@@ -460,8 +524,11 @@ class Client:
         """A live table of the connections of a network, which need not exist yet, or of all that the caller may read."""
         return LiveTable(await self.native.views().follow_paths(network), views.Path._read, "connection")
 
-    async def router(self, name: str, count: int) -> Router:
-        """A router for a program that owns no shards of the set, such as a gateway. The set need not exist yet."""
+    async def router(self, name: str, count: int | None = None) -> Router:
+        """A router for a program that owns no shards of the set, such as a gateway. The set need not exist yet.
+
+        Leave `count` out for a named set. If the set is deleted and created again, the router follows the new one.
+        """
         return Router(await self.native.router(name, count))
 
     async def apply_network(

@@ -4,7 +4,7 @@ import logging
 from asyncio import CancelledError
 from collections.abc import AsyncIterator, Callable, Iterable
 from contextvars import ContextVar
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Literal, Self
 
 from quorate import _native, _termination
@@ -28,11 +28,17 @@ class Shard:
         self._native = shard
 
     def __repr__(self) -> str:
-        return f"Shard(number={self.number}, epoch={self.epoch})"
+        identity = f"number={self.number}" if hasattr(self, "number") else f"name={self.name!r}"
+        return f"Shard({identity}, epoch={self.epoch})"
+
+    @property
+    def name(self) -> str:
+        """The shard's name within its set. In a hashed set, that is its number as text."""
+        return self._native.name
 
     @property
     def number(self) -> int:
-        """From 0 to the count minus 1."""
+        """From 0 to the count minus 1. A shard of a named set has none, and raises `AttributeError`."""
         return self._native.number
 
     @property
@@ -66,6 +72,7 @@ class Shard:
     def lineage(self) -> list[str]:
         """Its name and those of the shards that it was split from, such as `["5-of-8", "1"]`; before any resize, its number.
 
+        In a named set, it is the name with `%` and `/` escaped, so that it is one segment of a key or a path.
         Save state under the first. Load it from the first that has any, and keep the keys that the shard `contains`.
         """
         return self._native.lineage
@@ -148,8 +155,13 @@ class WarmUp:
         self._native = warm_up
 
     @property
+    def name(self) -> str:
+        """The shard's name within its set. In a hashed set, that is its number as text."""
+        return self._native.name
+
+    @property
     def number(self) -> int:
-        """From 0 to the count minus 1."""
+        """From 0 to the count minus 1. A shard of a named set has none, and raises `AttributeError`."""
         return self._native.number
 
     async def ready(self) -> bool:
@@ -165,8 +177,13 @@ class Standby:
         self._native = standby
 
     @property
+    def name(self) -> str:
+        """The shard's name within its set. In a hashed set, that is its number as text."""
+        return self._native.name
+
+    @property
     def number(self) -> int:
-        """From 0 to the count minus 1."""
+        """From 0 to the count minus 1. A shard of a named set has none, and raises `AttributeError`."""
         return self._native.number
 
     @property
@@ -205,15 +222,15 @@ class Route:
     state: Any
     """What `load` returned for a local shard. See `Shards.with_state`."""
 
-    def __init__(self, router: _native.Router, key: Any, *, is_number: bool = False) -> None:
-        self._router, self._key, self._is_number = router, key, is_number
+    def __init__(self, router: _native.Router, key: Any, *, is_guard: bool = False) -> None:
+        self._router, self._key, self._is_guard = router, key, is_guard
         self.shard = self.address = self.state = None
         self._open: list[_native.Shard] = []
 
     async def __aenter__(self) -> Self:
         if self.shard is not None:
             raise RuntimeError("a route can be entered only once: ask the router again")
-        if self._is_number:
+        if self._is_guard:
             shard = self._router.guard(self._key) or await self._router.wait_for_guard(self._key, _held_shards())
         else:
             shard, self.address = self._router.try_route(self._key) or await self._router.route(self._key, _held_shards())
@@ -238,7 +255,7 @@ class Router:
         self._native = router
 
     def shard_of(self, key: Text) -> int:
-        """The shard of a key: `zlib.crc32` of its UTF-8 bytes, modulo the present count."""
+        """The shard of a key: `zlib.crc32` of its UTF-8 bytes, modulo the present count. `TypeError` in a named set."""
         return self._native.shard_of(key)
 
     def route(self, key: Text) -> Route:
@@ -246,12 +263,14 @@ class Router:
 
         Entering waits while the shard has no owner or is moving, and raises `Unavailable` after the TTL plus the client's
         timeout. A remote address can be outdated, so the receiver must route again and the sender must be ready to retry.
+
+        In a named set, the key is a shard's name. Entering raises `NotFound` if the set does not have it.
         """
         return Route(self._native, key)
 
-    def guard(self, number: int) -> Route:
-        """Like `route` for a shard's number, but it waits only for a save: `shard` is None unless it is served here."""
-        return Route(self._native, number, is_number=True)
+    def guard(self, number: int | str) -> Route:
+        """Like `route` for a shard's number or name, but it waits only for a save: `shard` is None unless it is served here."""
+        return Route(self._native, number, is_guard=True)
 
     async def wait_for_move(self, key: Text, address: str, timeout: float) -> bool:
         """Waits up to `timeout` seconds until the key is no longer routed to `address`, and returns whether that happened.
@@ -272,14 +291,14 @@ async def _run(call: _native.StateCall, function: Callable[..., Any] | None) -> 
     shard, state = call.arguments()
     standby = call.standby()
     _held.set(([shard],) if shard and call.kind == "task" else ())
-    arguments = (Shard(shard), state) if shard else (Standby(standby) if standby else call.number,)
+    arguments = (Shard(shard), state) if shard else (Standby(standby) if standby else call.id,)
     try:
         call.finish(await function(*arguments) if function else None, None)
     except BaseException as error:
         call.finish(None, repr(error), error.reason if isinstance(error, Rejected) else None)
         if not isinstance(error, Exception):
             raise
-        logging.getLogger("quorate").warning("the %s of shard %d failed", call.kind, call.number, exc_info=True)
+        logging.getLogger("quorate").warning("the %s of shard %s failed", call.kind, call.id, exc_info=True)
 
 
 @dataclass(frozen=True)
@@ -287,9 +306,11 @@ class StateLoss:
     """Shards whose unsaved state was discarded. See `StatefulShards.lost`."""
 
     shards: list[int]
-    """Their numbers, sorted."""
+    """Their numbers, sorted. Empty in a named set."""
     cause: str
     """Why the first of them was not saved."""
+    names: list[str] = field(default_factory=list)
+    """Their names, sorted. Empty in a hashed set."""
 
 
 class StatefulShards:
@@ -330,16 +351,19 @@ class StatefulShards:
         """For a readiness probe: true once it serves its first shards, or is owed none.
 
         It is false while it is cut off from the cluster, while it cannot load any, while its tasks fail and those of other
-        copies do not, and outside `with`.
+        copies do not, while its hashed set is deleted or its set was replaced, and outside `with`.
         """
         return self._native is not None and self._native.is_ready
 
     def owned(self) -> list[Shard]:
-        """The loaded shards that this copy serves now, by number."""
+        """The loaded shards that this copy serves now, by number or name."""
         return [Shard(it) for it in self._get().owned()]
 
     async def lost(self) -> StateLoss | None:
-        """Waits until shards have ended without a save, and returns each loss once. Returns None when this copy has left."""
+        """Waits until shards have ended without a save, and returns each loss once. Returns None when this copy has left.
+
+        Raises `Rejected` once if the set was deleted and created again, with a count or kind that this copy cannot serve.
+        """
         loss = await self._get().lost()
         return StateLoss(*loss) if loss else None
 
@@ -357,7 +381,8 @@ class Shards:
     """This copy's share of a shard set, within a `with`. Iterate over it for `ShardEvent`s; that is optional.
 
     Once you have started to iterate, keep reading: each handoff waits up to `handoff_timeout` for you to read its `leaving`,
-    and then until you ask for the next event.
+    and then until you ask for the next event. Iteration raises `Rejected` if the set was deleted and created again, with a
+    count or kind that this copy cannot serve.
 
     >>> async with client.shards("carts", 64, address="10.0.0.7:8080") as carts:
     ...     async with carts.router.route("cart/17") as route:
@@ -367,7 +392,14 @@ class Shards:
     """
 
     def __init__(
-        self, client: _native.Client, name: str, count: int, address: str, ttl: float, handoff_timeout: float, **options: object
+        self,
+        client: _native.Client,
+        name: str,
+        count: int | None,
+        address: str,
+        ttl: float,
+        handoff_timeout: float,
+        **options: object,
     ) -> None:
         defaults = {"has_task": False, "resizable": False, "standbys": None, "load_timeout": None, "save_every": None}
         options = {"ttl": ttl, "handoff_timeout": handoff_timeout, "periodic_saves": True, **defaults, **options}
@@ -407,8 +439,13 @@ class Shards:
         """A router whose routes are local for this copy's shards."""
         return self._get()[1]
 
+    @property
+    def is_ready(self) -> bool:
+        """For a readiness probe: false outside `with`, while cut off from the cluster, and while it cannot serve its set."""
+        return self._joined is not None and self._joined[0].is_ready()
+
     def owned(self) -> list[Shard]:
-        """The shards that this copy serves now, by number."""
+        """The shards that this copy serves now, by number or name."""
         return [Shard(it) for it in self._get()[0].owned()]
 
     def with_task(self, task: Callable[[Shard], Any]) -> Self:
@@ -430,7 +467,7 @@ class Shards:
         load: Callable[[Shard, Any], Any],
         save: Callable[[Shard, Any], Any],
         *,
-        preload: Callable[[int], Any] | None = None,
+        preload: Callable[[Any], Any] | None = None,
         task: Callable[[Shard, Any], Any] | None = None,
         standbys: int | None = None,
         follow: Callable[[Standby], Any] | None = None,
@@ -445,7 +482,7 @@ class Shards:
         back, as does one that exceeds `load_timeout` seconds. A `save` that fails or hangs cancels or postpones the move. The
         state also survives an outage of the coordinators. With the option `warm_up`,
         `preload(number)` runs before a planned move, and `load` brings its result up to date; otherwise `preloaded` is None.
-        `task(shard, state)` runs between `load` and `save`, as in `with_task`.
+        In a named set, `preload` gets the name. `task(shard, state)` runs between `load` and `save`, as in `with_task`.
 
         `save` also runs while a shard is served, if a request or the task may have changed it, so it must leave the state
         usable. That happens every 10 s, or after 100 times the duration of the last save if that is longer, up to 5 minutes.

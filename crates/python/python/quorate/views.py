@@ -27,11 +27,13 @@ class Standby(Endpoint):
 class Route:
     """Where the requests for a partition go.
 
+    In a named set, `name` is the shard's name, `shards` is empty and `shard_count` is 0. Otherwise `name` is None.
     `served_by` is the partition itself, or during a resize the shard that still has its keys.
     The fields after it describe that one.
     """
 
     partition: str
+    name: str | None
     shards: list[int]
     shard_count: int
     served_by: str

@@ -11,8 +11,9 @@ use quorate_client::internal::resumed;
 use tokio::{sync::Notify, time::Instant};
 
 use super::{
-    Shard, ShardGuard, ShardSet, Standby,
+    Shard, ShardGuard, ShardId, ShardSet, Standby,
     admission::{Admission, Permit},
+    keys::Keys,
     pace::Urgency,
     refusal::is_refusal,
     shard::Remark,
@@ -32,7 +33,7 @@ pub(super) type Callback<A, T> =
 pub(super) struct Callbacks {
     pub(super) load: Callback<(Shard, Option<AnyState>), AnyState>,
     pub(super) save: Callback<(Shard, AnyState), ()>,
-    pub(super) preload: Option<Callback<u32, AnyState>>,
+    pub(super) preload: Option<Callback<Keys, AnyState>>,
     pub(super) follow: Option<Callback<Standby, AnyState>>,
     pub(super) clone: Option<fn(&AnyState) -> AnyState>,
 }
@@ -53,7 +54,7 @@ pub(super) struct StateKeeper {
     /// When a callback last returned.
     returned_at: Mutex<Instant>,
     /// The latest cause for each shard whose loss the host has yet to read.
-    losses: Mutex<BTreeMap<u32, String>>,
+    losses: Mutex<BTreeMap<ShardId<'static>, String>>,
     pub(super) has_losses: Notify,
     log: Mutex<LogLimit>,
 }
@@ -88,7 +89,7 @@ impl StateKeeper {
         preloaded: Preloaded,
     ) -> Result<AnyState, String> {
         let permit = self.loads.admit().await;
-        let number = shard.number();
+        let keys = shard.keys().clone();
         let preloaded = match self.callbacks.clone {
             Some(_) => preloaded.lock().clone(),
             None => preloaded.lock().take(),
@@ -101,12 +102,12 @@ impl StateKeeper {
             };
             while_owned(&shard, async { (it.load)((shard.clone(), preloaded)).await }).await
         });
-        let loaded = self.returned("load", number, loaded.await);
+        let loaded = self.returned("load", keys.name(), loaded.await);
         permit.finish(loaded.is_ok());
         if loaded.is_err() && consumes {
             tracing::error!(
                 set = self.set,
-                shard = number,
+                shard = keys.name(),
                 "a failed load has consumed the state of a standby or warm-up, so its retry gets none; see `clone_preloaded`"
             );
         }
@@ -133,7 +134,6 @@ impl StateKeeper {
         guard: ShardGuard,
         state: AnyState,
     ) -> Result<(), String> {
-        let number = guard.number();
         let handle = Shard::clone(&guard);
         let runtime = self.background.stand_in.get().unwrap_or(self.callbacks.runtime());
         let saved = spawn_on(runtime, &self.callbacks, async move |it| {
@@ -159,19 +159,20 @@ impl StateKeeper {
             Err(error.to_string())
         });
         permit.finish(saved.is_ok());
-        self.returned("save", number, saved)
+        self.returned("save", handle.name(), saved)
     }
 
     /// Returns `None` if the host has no such function.
-    pub(super) async fn preload(&self, number: u32) -> Result<Option<AnyState>, String> {
+    pub(super) async fn preload(&self, keys: Keys) -> Result<Option<AnyState>, String> {
+        let name = keys.name().to_owned();
         let permit = self.loads.admit().await;
         let preloaded = call(&self.callbacks, async move |it| match &it.preload {
-            Some(preload) => preload(number).await.map(Some),
+            Some(preload) => preload(keys).await.map(Some),
             None => Ok(None),
         });
         let preloaded = preloaded.await;
         permit.finish(preloaded.is_ok());
-        self.returned("preload", number, preloaded)
+        self.returned("preload", &name, preloaded)
     }
 
     pub(super) fn can_follow(&self) -> bool {
@@ -181,7 +182,7 @@ impl StateKeeper {
     /// It counts as a load until it is ready.
     pub(super) async fn follow(&self, standby: Standby) -> Result<AnyState, String> {
         let permit = self.loads.admit().await;
-        let number = standby.number();
+        let name = standby.name().to_owned();
         let mut is_ready = standby.is_ready.subscribe();
         let catching_up = async move {
             drop(is_ready.wait_for(|it| *it).await);
@@ -195,7 +196,7 @@ impl StateKeeper {
         tokio::select! {
             biased;
             never = catching_up => never,
-            followed = followed => self.returned("follow", number, followed),
+            followed = followed => self.returned("follow", &name, followed),
         }
     }
 
@@ -204,9 +205,14 @@ impl StateKeeper {
         self.returned_at.lock().elapsed()
     }
 
-    pub(super) fn report_loss(&self, shard: u32, cause: String) {
-        tracing::error!(set = self.set, shard, cause, "a shard's unsaved state is lost");
-        self.losses.lock().insert(shard, cause);
+    pub(super) fn report_loss(&self, shard: &Shard, cause: String) {
+        tracing::error!(
+            set = self.set,
+            shard = shard.name(),
+            cause,
+            "a shard's unsaved state is lost"
+        );
+        self.losses.lock().insert(shard.keys().id().to_static(), cause);
         self.has_losses.notify_waiters();
     }
 
@@ -220,12 +226,20 @@ impl StateKeeper {
         self.error(&self.losses.lock())
     }
 
-    fn error(&self, losses: &BTreeMap<u32, String>) -> Option<Error> {
-        let (cause, shards) = (losses.values().next()?.clone(), losses.keys().copied().collect());
-        Some(Error::StateLost { set: self.set.clone(), shards, cause })
+    fn error(&self, losses: &BTreeMap<ShardId<'static>, String>) -> Option<Error> {
+        let cause = losses.values().next()?.clone();
+        let mut shards = Vec::new();
+        let mut names = Vec::new();
+        for id in losses.keys() {
+            match id {
+                ShardId::Number(number) => shards.push(*number),
+                ShardId::Name(name) => names.push(name.to_string()),
+            }
+        }
+        Some(Error::StateLost { set: self.set.clone(), shards, names, cause })
     }
 
-    pub(super) fn warn_of_late_saves(&self, shard: u32, late: Duration) {
+    pub(super) fn warn_of_late_saves(&self, shard: &str, late: Duration) {
         if self.log.lock().is_due() {
             tracing::warn!(
                 set = self.set,
@@ -237,7 +251,7 @@ impl StateKeeper {
     }
 
     /// Logs a failure, and returns its cause.
-    pub(super) fn warn(&self, shard: u32, cause: String) -> String {
+    pub(super) fn warn(&self, shard: &str, cause: String) -> String {
         if self.log.lock().is_due() {
             tracing::warn!(set = self.set, shard, cause, "cannot load or save a shard");
         }
@@ -247,7 +261,7 @@ impl StateKeeper {
     fn returned<T>(
         &self,
         function: &str,
-        shard: u32,
+        shard: &str,
         result: Result<T, String>,
     ) -> Result<T, String> {
         *self.returned_at.lock() = Instant::now();

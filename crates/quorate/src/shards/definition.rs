@@ -1,42 +1,29 @@
-//! Finds, creates and configures the set that a copy serves. `quorate_core` knows how a set is stored.
+//! Finds, creates and configures the set that a copy serves. It must not know how a set is stored.
 
-pub(super) use crc32fast::hash;
-use quorate_client::{ErrorKind, Reason, WorkerProfile, dataflow::definition::OwnershipOptions};
+use quorate_client::{ErrorKind, Reason, WorkerProfile};
 pub(super) use quorate_core::internal::shard_set::{
     ShardSet as Definition, WorkerOptions as CopyOptions,
 };
 use quorate_core::{
-    Name, PlacedProcess, RecordValue as _, Rejection, SessionId, ShardSetOptions,
-    internal::{
-        shard_set::{SHARDS_MAX, former},
-        validate_options,
-    },
-    streams::view::Route,
+    Key, Name, PartitionId, RecordValue as _, Rejection, Replicas, SessionId, ShardSetOptions,
 };
 
-use crate::{Client, Error, background::RETRY_AFTER, mirror::LiveMirror};
+use crate::{Client, Error, background::RETRY_AFTER};
 
-/// Validates the name and the count of a set.
-pub(super) fn define(name: &str, count: u32) -> Result<Definition, Error> {
-    Definition::new(name, count).map_err(|rejection| invalid(name, &rejection))
+/// A set as the cluster has it.
+pub(super) struct Found {
+    pub(super) set: Definition,
+    /// The options that are on.
+    pub(super) options: ShardSetOptions,
 }
 
-/// Returns the shard numbers of a partition's processes. There is one, unless an operator merged
-/// partitions.
-pub(super) fn numbers(processes: &[PlacedProcess]) -> impl Iterator<Item = u32> {
-    former::shards(processes)
-}
-
-/// Returns whether a partition belongs to this set, and not to a later one with the same name.
-pub(super) fn includes(set: &Definition, route: &Route) -> bool {
-    route.initial_shard_count == set.initial_count
-}
-
-/// Returns the number of a set's shards among a network's partitions.
-pub(super) fn count_in(set: &Definition, routes: &LiveMirror) -> u32 {
-    let own = routes.values().filter_map(Route::of).filter(|it| includes(set, it));
-    let numbers = own.flat_map(|it| &it.shards);
-    numbers.map(|it| it.saturating_add(1).min(SHARDS_MAX)).fold(set.initial_count, u32::max)
+/// Validates the name and the count of a set. A named set has no count.
+pub(super) fn define(name: &str, count: Option<u32>) -> Result<Definition, Error> {
+    let defined = match count {
+        Some(count) => Definition::new(name, count),
+        None => Definition::named(name),
+    };
+    defined.map_err(|rejection| invalid(name, &rejection))
 }
 
 /// Returns the name and profile of the worker that serves a set at `address`.
@@ -52,30 +39,81 @@ pub(super) fn worker(
     Ok((worker.name, profile))
 }
 
-/// Returns the set as it is stored, if it exists. Fails if the name belongs to another kind of
-/// network, or to a set that no resize connects with the wanted count. Only a resizable copy may be ahead of the resize,
-/// since another may hash keys by its own count.
+/// Returns why a worker that has asked for the set `wanted` cannot serve `found`, unless it can.
+pub(super) fn why_unfit(
+    wanted: &Definition,
+    copy: &CopyOptions,
+    found: &Definition,
+) -> Option<String> {
+    let Definition { name, count, .. } = found;
+    let cannot_follow = found.is_resized && !copy.is_resizable;
+    why_unrelated(wanted, copy, found).or_else(|| {
+        cannot_follow.then(|| {
+            format!("shard set {name} was resized to {count} shards, so each worker needs the option `resizable`")
+        })
+    })
+}
+
+/// Returns how `found` differs, unless a resize connects it with `wanted`. Only a resizable copy may be ahead of the resize, since
+/// another may hash keys by its own count.
+fn why_unrelated(wanted: &Definition, copy: &CopyOptions, found: &Definition) -> Option<String> {
+    let Definition { name, count, .. } = found;
+    match (wanted.is_named, found.is_named) {
+        (true, true) => None,
+        (true, false) => {
+            Some(format!("shard set {name} is hashed into {count} shards, and is not a named set"))
+        }
+        (false, true) => {
+            Some(format!("shard set {name} is a named set, which has no count of shards"))
+        }
+        (false, false) => {
+            let is_ahead = wanted.count > *count && !copy.is_resizable;
+            (is_ahead || !wanted.count.is_multiple_of(found.initial_count)).then(|| {
+                format!(
+                    "shard set {name} has {count} shards, not {}. With the option `resizable`, it can grow to a multiple: see `quorate shards resize --help`",
+                    wanted.count
+                )
+            })
+        }
+    }
+}
+
+/// Returns the set, if it exists. Fails if the name belongs to a dataflow network, or to a set that is unrelated to the wanted one.
 pub(super) async fn find(
     client: &Client,
     wanted: &Definition,
     copy: &CopyOptions,
-) -> Result<Option<Definition>, Error> {
-    let Definition { name, count, .. } = wanted;
-    let network = match client.get_network(name).await {
-        Ok(found) => found.value.network.value,
+) -> Result<Option<Found>, Error> {
+    let name = &wanted.name;
+    let summary = match client.get_shard_set(name).without_states().await {
+        Ok(found) => found.value,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+        Err(error) if error.reason() == Some(Reason::PreconditionFailed) => {
+            return Err(Error::Invalid(format!(
+                "the network {name} exists and is not a shard set"
+            )));
+        }
         Err(error) => return Err(error.into()),
     };
-    let Some(found) = former::of(name, &network.spec) else {
-        return Err(Error::Invalid(format!("the network {name} exists and is not a shard set")));
-    };
-    if !count.is_multiple_of(found.initial_count) || (*count > found.count && !copy.is_resizable) {
-        return Err(Error::Invalid(format!(
-            "shard set {name} has {} shards, not {count}. With the option `resizable`, it can grow to a multiple: see `quorate shards resize --help`",
-            found.count
-        )));
+
+    let mut set = Definition::named(name.as_str()).map_err(|it| invalid(name.as_str(), &it))?;
+    if !summary.is_named {
+        set.is_named = false;
+        set.initial_count = summary.initial_count;
+        set.count = summary.count;
+        set.is_resized = set.count != set.initial_count || has_lineage(client, name).await?;
     }
-    Ok(Some(found))
+    match why_unrelated(wanted, copy, &set) {
+        Some(cause) => Err(Error::Invalid(cause)),
+        None => Ok(Some(Found { set, options: summary.options })),
+    }
+}
+
+/// Returns whether a hashed set was resized. Its counts do not show that if it was created again with its later count.
+async fn has_lineage(client: &Client, set: &Name) -> Result<bool, Error> {
+    let first = client.get(Key::of::<Replicas>(&PartitionId::new(set.clone(), 0))).await?.value;
+    let replicas = first.as_ref().and_then(|record| Replicas::of(&record.value));
+    Ok(replicas.is_some_and(|replicas| !replicas.shard_counts.is_empty()))
 }
 
 /// Like [`find`], but creates a missing set.
@@ -83,14 +121,18 @@ pub(super) async fn create(
     client: &Client,
     wanted: &Definition,
     copy: &CopyOptions,
-) -> Result<Definition, Error> {
+) -> Result<Found, Error> {
     let mut has_warned = false;
     loop {
         if let Some(found) = find(client, wanted, copy).await? {
             return Ok(found);
         }
-        match client.create_shard_set(&wanted.name, wanted.count, ShardSetOptions::default()).await
-        {
+        let options = ShardSetOptions::default();
+        let creation = match wanted.is_named {
+            true => client.create_named_shard_set(&wanted.name, options),
+            false => client.create_shard_set(&wanted.name, wanted.count, options),
+        };
+        match creation.await {
             Ok(_) => {}
             // Another copy was first. The next look says whether its set will do.
             Err(error) if error.reason() == Some(Reason::AlreadyExists) => {}
@@ -105,44 +147,33 @@ pub(super) async fn create(
     }
 }
 
-/// Stores the options that `wanted` sets, and returns those in effect.
+/// Stores the options that `wanted` sets, and returns those that are on. It writes only a change, which needs more permissions.
 pub(super) async fn configure(
     client: &Client,
-    set: &Name,
-    wanted: &OwnershipOptions,
-    standbys: Option<u32>,
-) -> Result<OwnershipOptions, Error> {
-    let mut definition = client.get_definition(set).await?.value;
-    let (stored, options) =
-        (definition.options.ownership.clone(), &mut definition.options.ownership);
-    options.restart_grace_ms = wanted.restart_grace_ms.or(stored.restart_grace_ms);
-    options.warm_up_ms = wanted.warm_up_ms.or(stored.warm_up_ms);
-    options.release_deadline_ms = wanted.release_deadline_ms.or(stored.release_deadline_ms);
-    options.standbys = standbys.unwrap_or(stored.standbys);
-    let options = options.clone();
-    if options == stored {
-        return Ok(stored);
+    found: &Found,
+    wanted: &ShardSetOptions,
+) -> Result<ShardSetOptions, Error> {
+    let stored = &found.options;
+    let mut options = stored.clone();
+    let changed = |new: Option<u64>, old: Option<u64>| new.or(old).filter(|ms| *ms > 0);
+    options.restart_grace_ms = changed(wanted.restart_grace_ms, stored.restart_grace_ms);
+    options.warm_up_ms = changed(wanted.warm_up_ms, stored.warm_up_ms);
+    options.release_deadline_ms = changed(wanted.release_deadline_ms, stored.release_deadline_ms);
+    options.standbys = wanted.standbys.or(stored.standbys).filter(|count| *count > 0);
+    if options == *stored {
+        return Ok(options);
     }
-    validate_options(&definition.options, &definition.spec)
-        .map_err(|it| Error::Invalid(format!("shard set {set}: {}", it.message)))?;
-    client.apply_definition(set, definition).await?;
-    Ok(options)
+
+    let name = &found.set.name;
+    match client.update_shard_set(name, wanted.clone()).await {
+        Ok(_) => Ok(options),
+        Err(error) if error.reason() == Some(Reason::InvalidField) => {
+            Err(Error::Invalid(format!("shard set {name}: {}", error.message())))
+        }
+        Err(error) => Err(error.into()),
+    }
 }
 
 fn invalid(set: &str, rejection: &Rejection) -> Error {
     Error::Invalid(format!("shard set {set:?}: the {} {}", rejection.field, rejection.rule))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// The vectors of docs/guides/shards.md, from Python's `zlib.crc32`.
-    #[test]
-    fn the_key_hash_is_the_documented_one() {
-        let vectors = [("", 0), ("cart/17", 61), ("123456789", 38), ("größe", 9)];
-        for (key, shard) in vectors {
-            assert_eq!(hash(key.as_bytes()) % 64, shard, "{key:?}");
-        }
-    }
 }

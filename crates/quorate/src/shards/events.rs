@@ -8,8 +8,11 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use parking_lot::Mutex;
-use quorate_core::Epoch;
-use tokio::{sync::Notify, time::timeout};
+use quorate_core::{Epoch, PartitionId};
+use tokio::{
+    sync::{Notify, watch},
+    time::timeout,
+};
 use tokio_util::sync::CancellationToken;
 
 use super::{Shard, ShardGuard};
@@ -29,11 +32,11 @@ pub enum ShardEvent {
     Lost(Shard),
 }
 
-/// One ownership period of a shard: its number and epoch.
-type OwnershipId = (u32, Epoch);
+/// One ownership period of a shard: its id and epoch.
+type OwnershipId = (PartitionId, Epoch);
 
 fn ownership_id(shard: &Shard) -> OwnershipId {
-    (shard.number(), shard.epoch())
+    (shard.partition().id().clone(), shard.epoch())
 }
 
 /// The queue of unread shard events, coalesced per ownership period.
@@ -48,6 +51,8 @@ pub(super) struct Events {
     /// Cancelled when the host first asks for an event.
     subscribed: CancellationToken,
     unsubscribed: CancellationToken,
+    /// Why this copy cannot serve the set that has replaced its own, until the host has read that.
+    pub(super) replacement: watch::Sender<Option<String>>,
 }
 
 #[derive(Debug, Default)]
@@ -79,6 +84,17 @@ impl Events {
                 return event;
             }
             self.finished.run_until_cancelled(self.changed.notified()).await;
+        }
+    }
+
+    /// Waits until the set was replaced by one that this copy cannot serve, and returns the cause once. Cancel-safe.
+    pub(super) async fn replaced(&self) -> String {
+        loop {
+            // Cannot fail: `self` has the sender.
+            drop(self.replacement.subscribe().wait_for(Option::is_some).await);
+            if let Some(cause) = self.replacement.send_replace(None) {
+                return cause;
+            }
         }
     }
 
@@ -127,9 +143,11 @@ impl Events {
                 if !(self.has_reader() && shard.was_routed()) {
                     return;
                 }
-                queue
-                    .unread
-                    .retain(|it, period| it.0 != id.0 || *it > id || period.gained.is_none());
+                let earlier = queue.unread.range(..&id).rev().take_while(|(key, _)| key.0 == id.0);
+                let unseen = earlier.filter(|(_, period)| period.gained.is_some());
+                for key in unseen.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+                    queue.unread.remove(&key);
+                }
             }
             queue.unread.insert(id, Period { gained, last: Some(ShardEvent::Lost(shard.clone())) });
         });

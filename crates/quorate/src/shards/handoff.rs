@@ -10,7 +10,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use futures::{
     FutureExt as _, StreamExt as _,
-    future::{AbortHandle, Abortable, BoxFuture, abortable, join_all, try_join_all},
+    future::{AbortHandle, Abortable, BoxFuture, OptionFuture, abortable},
     stream::FuturesUnordered,
 };
 use quorate_client::{
@@ -19,7 +19,7 @@ use quorate_client::{
         Directive, Holder, Lifecycle, Step, following, has_ended, incoming_counts, shard_counts,
     },
 };
-use quorate_core::{Epoch, PartitionId};
+use quorate_core::{Epoch, PartitionId, internal::shard_set::former::is_merged};
 use tokio::{
     sync::{oneshot, watch},
     time::{Instant, sleep, timeout},
@@ -29,20 +29,22 @@ use tokio_util::{sync::DropGuard, task::TaskTracker};
 use super::{
     Shard, Standby, WarmUp,
     callbacks::Preloaded,
-    definition::numbers,
+    definition::Definition,
+    keys::Keys,
     owner::Owner,
     serving::{Overrun, Serving},
-    standby::Keys,
     state::AnyState,
-    traffic::InFlight,
 };
 
 /// The pause before a state that needs a reload, and could not be saved, is tried again.
 const RELOAD_AGAIN_AFTER: Duration = Duration::from_secs(30);
 
+const MERGED: &str = "this partition was merged or split, but a worker serves one shard in each; \
+    finishing the upgrade of the cluster and its workers repairs that";
+
 /// How a piece of the host's work has ended.
 enum Outcome {
-    Loaded(Result<Vec<Option<AnyState>>, String>),
+    Loaded(Result<Option<AnyState>, String>),
     Quiesced,
     /// What was still in flight has had its time to end.
     Interrupted {
@@ -54,7 +56,7 @@ enum Outcome {
     ReloadDue,
     /// The state is dropped.
     Ended,
-    Prepared(Result<Vec<Option<AnyState>>, String>),
+    Prepared(Result<Option<AnyState>, String>),
     /// A move did not happen, although this copy was ready.
     Abandoned,
     /// A standby has caught up, or fallen behind.
@@ -67,12 +69,13 @@ pub(super) struct Done(PartitionId, Outcome);
 /// The shards of one copy, and the work in progress for them.
 pub(super) struct Hosting<'a> {
     owner: &'a Owner,
+    set: Definition,
     client: Client,
     owned: BTreeMap<PartitionId, Owned<'a>>,
     incoming: BTreeMap<PartitionId, Incoming>,
     followed: BTreeMap<PartitionId, Followed>,
     /// What failed loads have left for their retries.
-    retained: BTreeMap<(PartitionId, Epoch), Vec<Preloaded>>,
+    retained: BTreeMap<(PartitionId, Epoch), Preloaded>,
     work: FuturesUnordered<Abortable<BoxFuture<'a, Done>>>,
     /// Shards whose ends are reported once the holder has released them.
     ended: Vec<Owned<'a>>,
@@ -80,18 +83,19 @@ pub(super) struct Hosting<'a> {
 
 struct Owned<'a> {
     epoch: Epoch,
-    shards: Vec<Shard>,
-    /// One for each shard, until they are loaded.
-    preloaded: Vec<Preloaded>,
-    /// Empty until all are loaded.
-    serving: Vec<Serving<'a>>,
+    /// The handle that `load` has got.
+    shard: Shard,
+    /// Empty once it is loaded.
+    preloaded: Preloaded,
+    /// `None` until it is loaded.
+    serving: Option<Serving<'a>>,
     work: Option<Work>,
     /// The wait for the requests that have held up a handoff.
     catching_up: Option<Work>,
 }
 
 struct Incoming {
-    preloaded: Vec<Option<AnyState>>,
+    preloaded: Option<AnyState>,
     /// Tells the host's warm-ups of the grant. Dropping it cancels them.
     granted: watch::Sender<bool>,
     _work: Work,
@@ -113,7 +117,7 @@ impl Followed {
         self.standby.ended.cancel();
         let returned = timeout(owner.handoff_timeout, &mut self.state).await;
         if returned.is_err() {
-            let (set, shard) = (&owner.definition.name, self.standby.number());
+            let (set, shard) = (&owner.wanted.name, self.standby.name());
             tracing::warn!(%set, shard, "`follow` did not return after its standby was promoted; loading without its state");
         }
         returned.ok()?.ok()
@@ -131,9 +135,9 @@ impl Drop for Work {
 
 impl<'a> Hosting<'a> {
     /// `client` makes the host's fenced writes.
-    pub(super) fn new(owner: &'a Owner, client: Client) -> Self {
+    pub(super) fn new(owner: &'a Owner, set: Definition, client: Client) -> Self {
         let (owned, incoming, followed, retained, work, ended) = Default::default();
-        Self { owner, client, owned, incoming, followed, retained, work, ended }
+        Self { owner, set, client, owned, incoming, followed, retained, work, ended }
     }
 
     /// Carries out all directives that the holder has.
@@ -145,7 +149,7 @@ impl<'a> Hosting<'a> {
                     None => self.prepare(&it),
                 },
                 Directive::Cancel(it) => {
-                    drop((self.incoming.remove(it.id()), self.followed.remove(it.id())))
+                    drop((self.take_incoming(it.id()), self.followed.remove(it.id())))
                 }
                 Directive::Own(it, epoch, step) => {
                     self.step(&mut holder.lifecycle, (it, epoch), step)
@@ -160,20 +164,24 @@ impl<'a> Hosting<'a> {
         self.retained.retain(|(id, epoch), _| holder.lifecycle.held(id, *epoch).is_some());
     }
 
-    /// Keeps a partition's states under its new epoch.
+    /// Keeps a shard's state under its new epoch.
     fn continue_in(&mut self, partition: &OwnedPartition) {
         let Some(owned) = self.owned.get_mut(partition.id()) else { return };
         owned.epoch = partition.epoch();
         owned.work = None;
-        for (shard, serving) in owned.shards.iter_mut().zip(&mut owned.serving) {
-            // A state that holds the handle of its `load` cannot write through it any more, so it needs a reload.
-            let needs_reload = shard.is_shared() || shard.has_reported_end();
-            *shard = shard.continued(partition.clone());
-            serving.continue_as(shard);
-            if needs_reload {
-                shard.end_handle();
-            }
+        let Some(serving) = &mut owned.serving else { return };
+        // A state that holds the handle of its `load` cannot write through it any more, so it needs a reload.
+        let needs_reload = owned.shard.is_shared() || owned.shard.has_reported_end();
+        owned.shard = owned.shard.continued(partition.clone());
+        serving.continue_as(&owned.shard);
+        if needs_reload {
+            owned.shard.end_handle();
         }
+    }
+
+    fn take_incoming(&mut self, id: &PartitionId) -> Option<Incoming> {
+        self.owner.warm_ups.remove(id);
+        self.incoming.remove(id)
     }
 
     fn serving(&mut self) -> impl Iterator<Item = &mut Serving<'a>> {
@@ -218,16 +226,15 @@ impl<'a> Hosting<'a> {
                 self.followed.insert(id, followed);
             }
             (_, None) => {}
-            (Outcome::Loaded(Ok(states)), Some(owned)) => {
-                let serve = |(shard, state)| Serving::begin(owner, shard, state);
-                owned.serving = owned.shards.iter().cloned().zip(states).map(serve).collect();
-                owned.preloaded.clear();
+            (Outcome::Loaded(Ok(state)), Some(owned)) => {
+                owned.serving = Some(Serving::begin(owner, owned.shard.clone(), state));
+                owned.preloaded = Preloaded::default();
                 lifecycle.loaded(&id, owned.epoch, now);
             }
             (Outcome::Loaded(Err(error)), Some(owned)) => {
-                owned.shards.iter().for_each(|it| owner.table.explain(it.number(), &error));
+                owner.table.explain(&owned.shard, &error);
                 lifecycle.failed(&id, owned.epoch, &error, now);
-                if owned.preloaded.iter().any(|it| it.lock().is_some()) {
+                if owned.preloaded.lock().is_some() {
                     self.retained.insert((id.clone(), owned.epoch), owned.preloaded.clone());
                 }
                 self.owned.remove(&id);
@@ -237,31 +244,34 @@ impl<'a> Hosting<'a> {
             (Outcome::Saved(Err(error)), Some(owned)) => {
                 lifecycle.failed(&id, owned.epoch, &error, now)
             }
-            (Outcome::Interrupted { is_forced }, Some(owned)) => {
+            (
+                Outcome::Interrupted { is_forced },
+                Some(Owned { epoch, serving: Some(serving), .. }),
+            ) => {
                 let overrun = overrun(lifecycle, is_forced);
-                let requests: Vec<_> = owned.serving.iter().map(Serving::requests).collect();
-                if overrun == Overrun::Stay && !requests.iter().all(InFlight::is_empty) {
+                let requests = serving.requests();
+                if overrun == Overrun::Stay && !requests.is_empty() {
                     tracing::warn!(shard = %id, "a request has outlasted the handoff timeout; the shard stays until it has ended");
-                    lifecycle.held_up(&id, owned.epoch, now);
-                    let ended = join_all(requests.into_iter().map(InFlight::ended));
-                    let work = self.start(&id, ended.map(|_| Outcome::CaughtUp));
+                    lifecycle.held_up(&id, *epoch, now);
+                    let work = self.start(&id, requests.ended().map(|()| Outcome::CaughtUp));
                     self.owned.entry(id).and_modify(|owned| owned.catching_up = Some(work));
                     return;
                 }
-                let saves = try_join_all(owned.serving.iter_mut().map(|it| it.save(overrun)));
-                self.proceed(id, saves.map(|it| Outcome::Saved(it.map(drop))));
+                let saved = serving.save(overrun);
+                self.proceed(id, saved.map(Outcome::Saved));
             }
             (Outcome::CaughtUp, Some(owned)) => lifecycle.caught_up(&id, owned.epoch, now),
-            (Outcome::Saved(Ok(())), Some(owned)) => {
-                if let Some(doubt) = owned.serving.iter().find_map(Serving::doubt) {
+            (Outcome::Saved(Ok(())), Some(Owned { serving: Some(serving), .. })) => {
+                if let Some(doubt) = serving.doubt() {
                     lifecycle.state_lost(&id, doubt);
                 }
-                let dropped = join_all(owned.serving.iter_mut().map(Serving::saved));
-                self.proceed(id, dropped.map(|_| Outcome::Ended));
+                let dropped = serving.saved();
+                self.proceed(id, dropped.map(|()| Outcome::Ended));
             }
-            (Outcome::Ended, Some(&mut Owned { epoch, .. })) => {
-                self.end(lifecycle, (&id, epoch), None)
-            }
+            (
+                Outcome::Ended | Outcome::Interrupted { .. } | Outcome::Saved(Ok(())),
+                Some(&mut Owned { epoch, .. }),
+            ) => self.end(lifecycle, (&id, epoch), None),
         }
     }
 
@@ -277,42 +287,45 @@ impl<'a> Hosting<'a> {
         }
         let owned = self.owned.get_mut(&id);
         let work = match (step, owned) {
+            (Step::Load, None) if is_merged(&id, partition.processes()) => {
+                return lifecycle.give_back(&id, epoch, MERGED, Instant::now());
+            }
             (Step::Load, None) => return self.load(partition),
-            (Step::Load, Some(owned)) if owned.serving.is_empty() => return,
-            (Step::Load, Some(owned)) => {
+            (Step::Load, Some(Owned { serving: None, .. })) => return,
+            (Step::Load, Some(Owned { serving: Some(serving), work, .. })) => {
                 // Only its instances have changed, possibly together with the cancellation of a move.
-                owned.work = None;
-                owned.serving.iter_mut().for_each(Serving::serve_again);
+                *work = None;
+                serving.serve_again();
                 return lifecycle.loaded(&id, epoch, Instant::now());
             }
-            (Step::Quiesce, Some(owned)) if !owned.serving.is_empty() => {
-                join_all(owned.serving.iter_mut().map(Serving::quiesce))
-                    .map(|_| Outcome::Quiesced)
-                    .boxed()
+            (Step::Quiesce, Some(Owned { serving: Some(serving), .. })) => {
+                serving.quiesce().map(|()| Outcome::Quiesced).boxed()
             }
-            (Step::Save { is_forced }, Some(owned)) => {
-                let overrun = overrun(lifecycle, is_forced);
-                let ended = join_all(owned.serving.iter_mut().map(|it| it.interrupt(overrun)));
-                ended.map(move |_| Outcome::Interrupted { is_forced }).boxed()
+            (Step::Save { is_forced }, Some(Owned { serving: Some(serving), .. })) => {
+                let ended = serving.interrupt(overrun(lifecycle, is_forced));
+                ended.map(move |()| Outcome::Interrupted { is_forced }).boxed()
             }
-            (Step::GiveUp, Some(owned)) if !owned.serving.iter().all(Serving::is_handed_off) => {
-                owned.work = None;
-                let cause = owned.serving[0].warn("save did not finish within the handoff timeout");
+            (Step::GiveUp, Some(Owned { serving: Some(serving), work, .. }))
+                if !serving.is_handed_off() =>
+            {
+                *work = None;
+                let cause = serving.warn("save did not finish within the handoff timeout");
                 return lifecycle.failed(&id, epoch, &cause, Instant::now());
             }
             (Step::Resume, Some(owned)) => {
                 owned.work = None;
-                owned.serving.iter_mut().for_each(Serving::serve_again);
-                if !owned.shards.iter().any(Shard::has_reported_end) {
+                if let Some(serving) = &mut owned.serving {
+                    serving.serve_again();
+                }
+                if !owned.shard.has_reported_end() {
                     return;
                 }
                 sleep(RELOAD_AGAIN_AFTER).map(|()| Outcome::ReloadDue).boxed()
             }
             // The next session waits for the requests in flight.
             (Step::Discard(cause), Some(owned)) if has_ended(&partition) => {
-                join_all(owned.serving.drain(..).map(|it| it.discard(&cause)))
-                    .map(|_| Outcome::Ended)
-                    .boxed()
+                let discarded = owned.serving.take().map(|serving| serving.discard(&cause));
+                OptionFuture::from(discarded).map(|_| Outcome::Ended).boxed()
             }
             (Step::Discard(cause) | Step::Overdue(cause), _) => {
                 return self.end(lifecycle, (&id, epoch), Some(&cause));
@@ -330,59 +343,59 @@ impl<'a> Hosting<'a> {
 
     fn load(&mut self, partition: OwnedPartition) {
         let (id, owner) = (partition.id(), self.owner);
-        let incoming = self.incoming.remove(id).inspect(|it| _ = it.granted.send_replace(true));
-        let mut warm = incoming.map(|it| it.preloaded).unwrap_or_default().into_iter();
-        let mut followed = self.followed.remove(id);
-        let shard = |number| {
-            let keys = Keys::new(number, shard_counts(&partition), owner.definition.initial_count);
-            Shard::new(keys, partition.clone(), self.client.clone(), owner.inbox.clone())
-        };
-        let shards: Vec<Shard> = numbers(partition.processes()).map(shard).collect();
-        let preloaded =
-            self.retained.remove(&(id.clone(), partition.epoch())).unwrap_or_else(|| {
-                shards.iter().map(|_| Preloaded::new(warm.next().flatten().into())).collect()
-            });
-        let loads = shards.iter().cloned().zip(preloaded.clone()).map(|(shard, preloaded)| {
-            let followed = followed.take();
+        let incoming = self.take_incoming(id).inspect(|it| _ = it.granted.send_replace(true));
+        let followed = self.followed.remove(id);
+        let keys = Keys::new(&self.set, id, shard_counts(&partition));
+        let shard = Shard::new(keys, partition.clone(), self.client.clone(), owner.inbox.clone());
+        let retained = self.retained.remove(&(id.clone(), partition.epoch()));
+        let warm = incoming.and_then(|incoming| incoming.preloaded);
+        let preloaded = retained.unwrap_or_else(|| Preloaded::new(warm.into()));
+
+        let load = {
+            let shard = shard.clone();
+            let preloaded = preloaded.clone();
             async move {
                 let Some(callbacks) = &owner.state else { return Ok(None) };
-                owner.table.explain(shard.number(), "load has not finished");
+                owner.table.explain(&shard, "load has not finished");
                 if let Some(followed) = followed {
                     let state = followed.promote(owner).await;
                     *preloaded.lock() = state;
                 }
                 callbacks.load(shard, preloaded).await.map(Some)
             }
-        });
-        let work = self.start(id, try_join_all(loads).map(Outcome::Loaded));
+        };
+        let work = self.start(id, load.map(Outcome::Loaded));
         let owned = Owned {
             epoch: partition.epoch(),
-            shards,
+            shard,
             preloaded,
-            serving: Vec::new(),
+            serving: None,
             work: Some(work),
             catching_up: None,
         };
         self.owned.insert(id.clone(), owned);
     }
 
-    /// Runs `preload`, or tells the host of the shards and waits until it is ready for all.
+    /// Runs `preload`, or tells the host of the shard and waits until it is ready.
     fn prepare(&mut self, partition: &IncomingPartition) {
         let (owner, (granted, outcome)) = (self.owner, watch::channel(false));
-        let (numbers, tracker) = (numbers(partition.processes()), TaskTracker::new());
+        let keys = Keys::new(&self.set, partition.id(), incoming_counts(partition));
         let work = if let Some(callbacks) = &owner.state {
-            try_join_all(numbers.map(|it| callbacks.preload(it))).map(Outcome::Prepared).boxed()
+            callbacks.preload(keys).map(Outcome::Prepared).boxed()
         } else {
-            for number in numbers {
-                let (token, granted, patience) =
-                    (tracker.token(), outcome.clone(), owner.move_max());
-                owner.warm_ups.push(WarmUp { number, token, granted, patience });
-            }
+            let tracker = TaskTracker::new();
+            let warm_up = WarmUp {
+                keys,
+                token: tracker.token(),
+                granted: outcome,
+                patience: owner.move_max(),
+            };
+            owner.warm_ups.push(partition.id(), warm_up);
             tracker.close();
-            async move { tracker.wait().map(|()| Outcome::Prepared(Ok(Vec::new()))).await }.boxed()
+            async move { tracker.wait().map(|()| Outcome::Prepared(Ok(None))).await }.boxed()
         };
         let incoming =
-            Incoming { preloaded: Vec::new(), granted, _work: self.start(partition.id(), work) };
+            Incoming { preloaded: None, granted, _work: self.start(partition.id(), work) };
         self.incoming.insert(partition.id().clone(), incoming);
     }
 
@@ -392,15 +405,8 @@ impl<'a> Hosting<'a> {
         if let Some(followed) = self.followed.get(id) {
             return drop(followed.standby.owner.send_replace(address));
         }
-        let Some((callbacks, number)) =
-            owner.state.as_ref().zip(numbers(partition.processes()).next())
-        else {
-            return;
-        };
-        let standby = Standby::new(
-            Keys::new(number, incoming_counts(partition), owner.definition.initial_count),
-            address,
-        );
+        let Some(callbacks) = &owner.state else { return };
+        let standby = Standby::new(Keys::new(&self.set, id, incoming_counts(partition)), address);
         let ((returned, state), own) = (oneshot::channel(), standby.clone());
         let following = async move {
             match callbacks.follow(own.clone()).await {
@@ -434,13 +440,15 @@ impl<'a> Hosting<'a> {
         loss: Option<&str>,
     ) {
         if let Some(mut owned) = self.owned.remove(id) {
-            if let Some(cause) = loss {
-                owned.serving.iter_mut().for_each(|it| it.lose(cause));
+            if let Some(serving) = &mut owned.serving {
+                if let Some(cause) = loss {
+                    serving.lose(cause);
+                }
+                if self.owner.state.is_none() && !serving.is_handed_off() {
+                    tracing::warn!(shard = %id, "releasing a shard whose guard was not dropped or whose Leaving event was not read");
+                }
             }
-            if self.owner.state.is_none() && !owned.serving.iter().all(Serving::is_handed_off) {
-                tracing::warn!(shard = %id, "releasing a shard whose guard was not dropped or whose Leaving event was not read");
-            }
-            owned.shards.iter().for_each(|it| self.owner.table.explain(it.number(), ""));
+            self.owner.table.explain(&owned.shard, "");
             self.ended.push(owned);
         }
         lifecycle.stopped(id, epoch, Instant::now());

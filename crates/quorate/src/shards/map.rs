@@ -1,20 +1,19 @@
 //! Follows the routes of a set, and records in the routing table which other copy owns each shard.
+//!
+//! It follows whichever set has the name, so also one that was deleted and created again. A change costs the same in a set of any size.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use quorate_client::{
     Client, Error,
     internal::{view_filter, when_some},
 };
 use quorate_core::{
-    Filter, Key, Kind, Name, RecordValue as _, Worker, WorkerState,
+    Filter, Key, Kind, Name, Record, RecordValue as _, Worker, WorkerState,
     streams::view::{Endpoint, Route, RouteState},
 };
 
-use super::{
-    definition::{Definition, count_in, includes},
-    table::Table,
-};
+use super::{ShardId, definition::Definition, table::Table};
 use crate::{
     background::LogLimit,
     mirror::{Changed, LiveMirror},
@@ -22,6 +21,7 @@ use crate::{
 
 /// The shard map, which keeps the table's remote owners current. Dropping it stops the table.
 pub(super) struct Map {
+    /// The set that last had routes, or else the expected one.
     definition: Definition,
     /// This process's worker, whose shards the owner task publishes instead.
     own: Option<Name>,
@@ -50,7 +50,7 @@ impl Map {
         };
         let (routes, workers) = tokio::try_join!(routes, workers)?;
 
-        let map = Self { definition, own, routes, workers, table };
+        let mut map = Self { definition, own, routes, workers, table };
         map.publish(&map.routes.keys().map(|key| (key.clone(), None)).collect());
         map.find_successor();
         Ok(map)
@@ -76,28 +76,30 @@ impl Map {
         }
     }
 
-    fn publish(&self, changed: &Changed) {
-        // Each slot is written once, so a reader never finds a served shard without its owner.
-        let mut shards = BTreeMap::new();
-        for previous in changed.iter().filter_map(|(_, it)| Route::of(it.as_ref()?)) {
-            shards.extend(previous.shards.iter().map(|number| (*number, None)));
-        }
-        let current = changed.iter().filter_map(|(key, _)| Route::of(self.routes.get(key)?));
-        for route in current.filter(|it| includes(&self.definition, it)) {
-            shards.extend(route.shards.iter().map(|number| (*number, Some(route))));
+    fn publish(&mut self, changed: &Changed) {
+        for (key, previous) in changed {
+            let current = self.routes.get(key).and_then(shard_route);
+            // Each slot is written once, so a reader never finds a served shard without its owner.
+            if let Some(previous) = previous.as_ref().and_then(shard_route)
+                && current.is_none_or(|current| current.is_named != previous.is_named)
+            {
+                self.table.unlist(&ShardId::of(&previous.partition, previous.is_named));
+            }
+            let Some(route) = current else { continue };
+
+            let remote =
+                destination(route).filter(|owner| Some(&owner.worker) != self.own.as_ref());
+            let address = remote.map(|owner| owner.address.as_str().into());
+            let parent = (route.served_by != route.partition).then(|| route.served_by.index());
+            self.table.list(&ShardId::of(&route.partition, route.is_named), address, parent);
         }
 
-        for (number, route) in shards {
-            let remote =
-                route.and_then(destination).filter(|it| Some(&it.worker) != self.own.as_ref());
-            let parent =
-                route.filter(|it| it.served_by != it.partition).map(|it| it.served_by.index());
-            self.table.set_remote(number, remote.map(|it| it.address.as_str().into()));
-            self.table.set_parent(number, parent);
-        }
         // Last, so that new shards already lead to their parents.
-        if changes_count(&self.routes, changed) {
-            self.table.set_count(count_in(&self.definition, &self.routes));
+        let set = set_of_routes(&self.routes);
+        self.table.set_present(set.as_ref());
+        if let Some(set) = set.filter(|set| *set != self.definition) {
+            self.definition = set;
+            self.find_successor();
         }
     }
 
@@ -120,13 +122,24 @@ impl Drop for Map {
     }
 }
 
-/// Returns where to send requests. An owner that is loading holds them until it serves.
-pub(super) fn destination(route: &Route) -> Option<&Endpoint> {
-    let accepts = matches!(route.state, RouteState::Loading | RouteState::Serving);
-    route.owner.as_ref().filter(|it| accepts && !it.address.is_empty())
+/// Returns the set that has these routes. `None` if there are none, or they are those of a dataflow network.
+fn set_of_routes(routes: &LiveMirror) -> Option<Definition> {
+    let route = shard_route(routes.values().next()?)?;
+    Some(Definition {
+        name: route.partition.network.clone(),
+        is_named: route.is_named,
+        initial_count: route.initial_shard_count,
+        count: route.shard_count,
+        is_resized: route.shard_count != route.initial_shard_count,
+    })
 }
 
-/// Returns whether routes were added or removed.
-pub(super) fn changes_count(routes: &LiveMirror, changed: &Changed) -> bool {
-    changed.iter().any(|(key, previous)| previous.is_some() != routes.get(key).is_some())
+fn shard_route(record: &Record) -> Option<&Route> {
+    Route::of(record).filter(|route| route.is_named || route.shard_count > 0)
+}
+
+/// Returns where to send requests. An owner that is loading holds them until it serves.
+fn destination(route: &Route) -> Option<&Endpoint> {
+    let accepts = matches!(route.state, RouteState::Loading | RouteState::Serving);
+    route.owner.as_ref().filter(|it| accepts && !it.address.is_empty())
 }

@@ -1,7 +1,7 @@
 //! Shards: groups of keys, each owned by one copy of a service at a time.
 //!
-//! A shard set is a network with one process per partition, and each copy is a worker. Placement,
-//! balancing, epochs, `quorate partition explain` and the web UI therefore apply unchanged.
+//! Each shard is a partition of the registry, and each copy is a worker. A hashed set divides keys by their hash, and in a named
+//! set each key is a shard. Only `keys` and `table` distinguish the two.
 //!
 //! ```text
 //! cluster --owner: this copy's grants--> table <--map: remote owners----- cluster
@@ -15,7 +15,9 @@ mod definition;
 mod events;
 pub(crate) mod external;
 mod handoff;
+mod held_guards;
 mod job;
+mod keys;
 mod map;
 pub(crate) mod metrics;
 mod owner;
@@ -40,7 +42,8 @@ use futures::{
     FutureExt as _,
     future::{BoxFuture, Shared},
 };
-use quorate_client::{dataflow::definition::OwnershipOptions, internal::resize};
+use quorate_client::internal::resize;
+use quorate_core::ShardSetOptions;
 use quorate_platform::task::inherit;
 use tokio::{
     sync::{mpsc, oneshot},
@@ -59,6 +62,7 @@ use self::{
 };
 pub use self::{
     events::ShardEvent,
+    keys::ShardId,
     router::{Route, Router},
     shard::{Shard, ShardGuard},
     standby::Standby,
@@ -77,11 +81,23 @@ const SAVE_INTERVALS: RangeInclusive<Duration> =
     Duration::from_millis(1)..=Duration::from_secs(24 * 3_600);
 
 impl Client {
-    /// Returns a handle for a set of `count` shards, 1 to 4,096. The first copy creates it, and it can later
+    /// Returns a handle for a set of `count` shards, 1 to 100,000. The first copy creates it, and it can later
     /// [grow](ShardSet::resize). Only a [resizable](ShardSet::resizable) copy or router may ask for a multiple of the
     /// present count; it uses the shards that the set has.
     /// Choose at least ten times the largest number of copies.
     pub fn shards(&self, name: &str, count: u32) -> ShardSet {
+        self.set_handle(name, Some(count))
+    }
+
+    /// Returns a handle for a named set, whose shards are added and removed by name, with
+    /// [`add_shards`](crate::store::RawClient::add_shards) and its like. The first copy creates it, without shards.
+    ///
+    /// Routers take a shard's name as the key. The owner of a removed shard saves and releases it, as in a handoff.
+    pub fn named_shards(&self, name: &str) -> ShardSet {
+        self.set_handle(name, None)
+    }
+
+    fn set_handle(&self, name: &str, count: Option<u32>) -> ShardSet {
         let (client, name) = (self.clone(), name.to_owned());
         ShardSet {
             client,
@@ -92,26 +108,27 @@ impl Client {
             load_timeout: None,
             saves: Some(Schedule::AfterChanges),
             copy: CopyOptions::default(),
-            ownership: OwnershipOptions::default(),
+            ownership: ShardSetOptions::default(),
             task: None,
             standbys: None,
         }
     }
 }
 
-/// A shard set that this process may serve or route to. See [`Client::shards`].
+/// A shard set that this process may serve or route to. See [`Client::shards`] and [`Client::named_shards`].
 #[derive(Clone)]
 #[must_use = "call serve_at or router"]
 pub struct ShardSet {
     client: Client,
     name: String,
-    count: u32,
+    /// `None` for a named set.
+    count: Option<u32>,
     handoff_timeout: Duration,
     force_stop_after: Option<Duration>,
     load_timeout: Option<Duration>,
     saves: Option<Schedule>,
     copy: CopyOptions,
-    ownership: OwnershipOptions,
+    ownership: ShardSetOptions,
     task: Option<job::Task>,
     standbys: Option<u32>,
 }
@@ -169,9 +186,15 @@ impl ShardSet {
     /// undone, and goes on if this call is cancelled.
     ///
     /// # Errors
-    /// Fails with [`Error::Call`] unless all running copies are [resizable](ShardSet::resizable).
+    /// Fails with [`Error::Call`] unless all running copies are [resizable](ShardSet::resizable), and with [`Error::Invalid`] for
+    /// a named set.
     pub async fn resize(self) -> Result<(), Error> {
-        let Definition { name: set, count, .. } = define(&self.name, self.count)?;
+        let Definition { name: set, count, is_named, .. } = define(&self.name, self.count)?;
+        if is_named {
+            return Err(Error::Invalid(format!(
+                "the named set {set} has no count; add shards by name"
+            )));
+        }
         let report = |progress: &str| tracing::info!(%set, progress, "resizing");
         Ok(resize(&self.client.raw, &set, count, report).await?)
     }
@@ -215,7 +238,7 @@ impl ShardSet {
     /// machine proves that run dead. On an embedded node, it also waits for a quorum.
     ///
     /// # Errors
-    /// Fails with [`Error::Invalid`] if the set exists with an unrelated count or another live process
+    /// Fails with [`Error::Invalid`] if the set is of the other kind or has an unrelated count, or another live process
     /// serves it at this address, or with [`Error::Call`].
     pub async fn serve_at(self, address: impl ToString) -> Result<Shards, Error> {
         self.start(address.to_string(), None).await
@@ -252,9 +275,9 @@ impl ShardSet {
                 "save_every must be between a millisecond and a day".to_owned(),
             ));
         }
-        let ((worker, profile), count, options) =
+        let wanted = define(&self.name, self.count)?;
+        let ((worker, _), definition, options) =
             external::enroll(self, address, self.standbys).await?;
-        let definition = define(&self.name, count)?;
         let pause_key = served::pause_key(&definition.name);
         if background.node.get().is_some() {
             pause::resume(&self.client, &pause_key).await?;
@@ -286,7 +309,11 @@ impl ShardSet {
             periodic_saves,
             job: self.task.clone().map(|task| Arc::new(UserValue::new(task))),
             lock: background.run_lock(&format!("shards-{}", self.name)),
-            inbox: Inbox { loads: Default::default(), remarks },
+            inbox: Inbox {
+                loads: Default::default(),
+                held_guards: router.table().held_guards.clone(),
+                remarks,
+            },
             is_paused,
             metrics: background.shard_metrics.of(&self.name),
             options,
@@ -294,9 +321,10 @@ impl ShardSet {
             warm_ups: warm_ups.clone(),
             client: self.client.clone(),
             host: self.client.host(),
-            definition,
+            wanted,
+            copy: self.copy.clone(),
+            address: address.to_owned(),
             worker,
-            profile,
             handoff_timeout: self.handoff_timeout,
             force_stop_after: self.force_stop_after,
             load_timeout: self.load_timeout,
@@ -308,7 +336,7 @@ impl ShardSet {
         let (registered, registration) = oneshot::channel();
         let task = background
             .owners
-            .spawn_on(inherit(owner.run(registered, remarked)), &background.runtime);
+            .spawn_on(inherit(owner.run(definition, registered, remarked)), &background.runtime);
         let (unsubscribe, stop_on_drop) = (Unsubscribe(events), stop.clone().drop_guard());
         registration.await.map_err(|_| Error::Stopped)??;
         background.served.lock().insert(self.name.clone(), served);
@@ -327,11 +355,11 @@ impl ShardSet {
     /// exist yet.
     ///
     /// # Errors
-    /// Fails with [`Error::Invalid`] if the set exists with an unrelated count, or with [`Error::Call`].
+    /// Fails with [`Error::Invalid`] if the set is of the other kind or has an unrelated count, or with [`Error::Call`].
     pub async fn router(self) -> Result<Router, Error> {
-        let definition = define(&self.name, self.count)?;
-        let found = definition::find(&self.client, &definition, &self.copy).await?;
-        Router::open(&self.client, &found.unwrap_or(definition), None).await
+        let expected = external::find_set(&self).await?;
+        let expected = expected.map_or_else(|| define(&self.name, self.count), Ok)?;
+        Router::open(&self.client, &expected, None).await
     }
 }
 
@@ -378,10 +406,17 @@ impl Shards {
         self.router.clone()
     }
 
-    /// Returns the shards that this copy currently serves, sorted by number.
+    /// Returns the shards that this copy currently serves, sorted by number or name.
     #[must_use]
     pub fn owned(&self) -> Vec<Shard> {
         self.router.table().local()
+    }
+
+    /// Returns whether a deploy may count on this copy. It is false once the copy stops, while it is cut off from the cluster,
+    /// while its hashed set is deleted, and while its set was [replaced](Error::SetReplaced). [`Client::is_ready`] includes it.
+    #[must_use]
+    pub fn is_ready(&self) -> bool {
+        self.router.table().is_ready() && !self.stop.is_cancelled()
     }
 
     /// Waits for the next change of ownership. Returns `None` once this copy has left the set.
@@ -391,6 +426,23 @@ impl Shards {
     /// read and drop its `Leaving`. Requests can reach a shard before you read its `Gained`.
     pub async fn next(&mut self) -> Option<ShardEvent> {
         self.events.0.next().await
+    }
+
+    /// Like [`Shards::next`], but also reports that this copy can no longer serve its set.
+    ///
+    /// # Errors
+    /// Fails once with [`Error::SetReplaced`] if the set was deleted and created again, with a count or kind that does not fit.
+    pub async fn try_next(&mut self) -> Result<Option<ShardEvent>, Error> {
+        tokio::select! {
+            biased;
+            event = self.events.0.next() => Ok(event),
+            error = self.replaced() => Err(error),
+        }
+    }
+
+    async fn replaced(&self) -> Error {
+        let cause = self.events.0.replaced().await;
+        Error::SetReplaced { set: self.router.set().to_string(), cause }
     }
 
     /// Returns the queue of shards that are about to move here. It stays empty without [`ShardSet::warm_up`].

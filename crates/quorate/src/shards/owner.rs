@@ -6,11 +6,10 @@
 use std::{sync::Arc, time::Duration};
 
 use quorate_client::{
-    OwnedPartition, Reason, SessionOptions, WorkerProfile,
-    dataflow::definition::OwnershipOptions,
+    OwnedPartition, Reason, SessionOptions,
     internal::{Holder, HolderOptions, RunLock, Successor, is_denial},
 };
-use quorate_core::Name;
+use quorate_core::{Name, ShardSetOptions};
 use tokio::{
     sync::{mpsc, oneshot, watch},
     time::{Instant, sleep, timeout},
@@ -20,7 +19,7 @@ use tokio_util::{sync::CancellationToken, task::task_tracker::TaskTrackerToken};
 use super::{
     WarmUps,
     callbacks::StateKeeper,
-    definition::Definition,
+    definition::{self, CopyOptions, Definition, why_unfit},
     events::Events,
     handoff::Hosting,
     job::Job,
@@ -44,14 +43,16 @@ type Remarks = mpsc::UnboundedReceiver<(OwnedPartition, Remark)>;
 pub(super) struct Owner {
     pub(super) client: Client,
     pub(super) host: Host,
-    pub(super) definition: Definition,
+    /// The set that the host has asked for. The one that it serves may have another count.
+    pub(super) wanted: Definition,
+    pub(super) copy: CopyOptions,
+    pub(super) address: String,
     pub(super) worker: Name,
-    pub(super) profile: WorkerProfile,
     pub(super) handoff_timeout: Duration,
     pub(super) force_stop_after: Option<Duration>,
     pub(super) load_timeout: Option<Duration>,
     /// The set's options when this copy started.
-    pub(super) options: OwnershipOptions,
+    pub(super) options: ShardSetOptions,
     pub(super) warms_up: bool,
     pub(super) warm_ups: WarmUps,
     pub(super) table: Arc<Table>,
@@ -71,13 +72,14 @@ pub(super) struct Owner {
 }
 
 impl Owner {
-    /// Serves until stopped. `registered` receives the outcome of the first registration.
+    /// Serves `served`, and the sets that replace it, until stopped. `registered` receives the outcome of the first registration.
     pub(super) async fn run(
         self,
+        mut served: Definition,
         registered: oneshot::Sender<Result<(), Error>>,
         mut remarks: Remarks,
     ) {
-        let mut term = Term::new(&self, OwnerClients::of(&self.client));
+        let mut term = Term::new(&self, &served, OwnerClients::of(&self.client));
         let outcome = self.stop.run_until_cancelled(term.register()).await;
         let outcome = outcome.unwrap_or(Err(Error::Stopped));
         let is_registered = outcome.is_ok();
@@ -86,7 +88,7 @@ impl Owner {
         if !is_registered {
             return term.leave().await;
         }
-        let (set, ttl) = (&self.definition.name, self.client.session_ttl);
+        let (set, ttl) = (&self.wanted.name, self.client.session_ttl);
         loop {
             tokio::select! {
                 biased;
@@ -95,12 +97,16 @@ impl Owner {
                 () = self.until_blocked() => {
                     tracing::warn!(%set, blocked = ?ttl, "the host is blocked; giving up its shards");
                 }
+                replacement = self.until_replaced(served.clone()) => {
+                    tracing::warn!(%set, count = replacement.count, "the shard set was created again; registering for the new one");
+                    served = replacement;
+                }
                 () = term.serve(&mut remarks) => {}
             }
             let is_idle = term.holder.session().is_none() && !self.stop.is_cancelled();
             if let Some(clients) = term.clients.after_restore().filter(|_| is_idle) {
                 tracing::warn!(%set, "the cluster was restored; registering again");
-                term = Term::new(&self, clients);
+                term = Term::new(&self, &served, clients);
                 continue;
             }
             let clients = term.clients.clone();
@@ -116,7 +122,36 @@ impl Owner {
             }
             tracing::info!(%set, "taking shards again");
             self.table.set_has_left(false);
-            term = Term::new(&self, clients);
+            term = Term::new(&self, &served, clients);
+        }
+    }
+
+    /// Keeps this copy unready while it cannot serve the set that has its name. Completes with a set that it can serve, but must
+    /// register for again.
+    async fn until_replaced(&self, served: Definition) -> Definition {
+        let set = &served.name;
+        let mut present = self.table.present();
+        loop {
+            let found = present.borrow_and_update().clone();
+            // A named set without routes may just be empty.
+            let is_deleted = found.is_none() && !served.is_named;
+            let cause = found.as_ref().and_then(|found| why_unfit(&self.wanted, &self.copy, found));
+            let is_unfit = is_deleted || cause.is_some();
+            if is_deleted {
+                tracing::warn!(%set, "the shard set was deleted; this worker is unready until it is created again");
+            } else if let Some(cause) = &cause {
+                tracing::error!(%set, cause, "the shard set was deleted and created again, and this worker cannot serve it");
+            }
+            self.table.set_unfit(is_unfit);
+            self.events.replacement.send_replace(cause);
+
+            if let Some(found) = found
+                && !is_unfit
+                && found.initial_count != served.initial_count
+            {
+                return found;
+            }
+            present.changed().await.expect("the table has the sender");
         }
     }
 
@@ -156,7 +191,7 @@ impl Owner {
             if self.state.as_ref().is_none_or(is_stuck) {
                 return;
             }
-            tracing::warn!(set = %self.definition.name, blocked = ?ttl, "the program's event loop is blocked");
+            tracing::warn!(set = %self.wanted.name, blocked = ?ttl, "the program's event loop is blocked");
         }
     }
 
@@ -173,6 +208,7 @@ impl Drop for Owner {
         drop(self.lock.take());
         self.table.set_has_left(true);
         self.table.set_ready(true);
+        self.table.set_unfit(false);
         self.events.finished.cancel();
     }
 }
@@ -188,17 +224,18 @@ struct Term<'a> {
 }
 
 impl<'a> Term<'a> {
-    fn new(owner: &'a Owner, clients: OwnerClients) -> Self {
+    fn new(owner: &'a Owner, set: &Definition, clients: OwnerClients) -> Self {
+        let (_, profile) = definition::worker(set, &owner.address, &owner.copy)
+            .expect("the address and the options were checked at the start");
         let session = SessionOptions::new(owner.client.session_ttl);
-        let ownership =
-            clients.control.own_partitions(&owner.worker, owner.profile.clone(), session);
+        let ownership = clients.control.own_partitions(&owner.worker, profile, session);
         let ownership = if owner.warms_up { ownership.with_warm_up() } else { ownership };
         // With a restart grace, the shards wait for this copy and not for a successor.
         let hands_over = owner.options.restart_grace_ms.is_none();
         let options = HolderOptions {
             reports_loads: owner.state.is_some(),
             keeps_standbys: owner.state.as_ref().is_some_and(|it| it.can_follow()),
-            expects_standbys: owner.options.standbys > 0,
+            expects_standbys: owner.options.standbys.is_some(),
             keeps_state: owner.state.is_some(),
             awaits_work: true,
             awaits_saves: false,
@@ -213,19 +250,21 @@ impl<'a> Term<'a> {
             lock: owner.lock.clone(),
             loads: owner.inbox.loads.clone(),
         };
-        let (holder, hosting) =
-            (Holder::new(ownership, options), Hosting::new(owner, clients.fenced.clone()));
+        let (holder, hosting) = (
+            Holder::new(ownership, options),
+            Hosting::new(owner, set.clone(), clients.fenced.clone()),
+        );
         owner.table.set_ready(holder.lifecycle.is_ready());
         Self { owner, clients, holder, hosting, is_leaving: false }
     }
 
     async fn register(&mut self) -> Result<(), Error> {
-        let Owner { definition, worker, profile: WorkerProfile { address, .. }, .. } = self.owner;
+        let Owner { wanted, worker, address, .. } = self.owner;
         while self.holder.session().is_none() {
             self.holder.advance(true).await.map_err(|error| match error.reason() {
                 Some(Reason::AlreadyExists) => Error::Invalid(format!(
                     "another live process serves {} at {address}, or as {worker}",
-                    definition.name
+                    wanted.name
                 )),
                 _ => error.into(),
             })?;
@@ -236,7 +275,7 @@ impl<'a> Term<'a> {
     /// Serves until the copy must leave and has handed off every shard, or the cluster was restored.
     async fn serve(&mut self, remarks: &mut Remarks) {
         let Self { owner, clients, holder, hosting, is_leaving } = self;
-        let (set, mut log, mut is_paused) = (&owner.definition.name, LogLimit::default(), false);
+        let (set, mut log, mut is_paused) = (&owner.wanted.name, LogLimit::default(), false);
         let mut is_stopped = false;
         loop {
             if is_paused {
@@ -310,7 +349,7 @@ impl<'a> Term<'a> {
         let left =
             left.map_or(Err("no quorum".to_owned()), |it| it.map_err(|error| error.to_string()));
         if let Err(error) = left {
-            tracing::warn!(set = %owner.definition.name, %error, "cannot leave; the shards move when the session expires");
+            tracing::warn!(set = %owner.wanted.name, %error, "cannot leave; the shards move when the session expires");
         }
     }
 }

@@ -65,7 +65,7 @@ impl PeriodicSaves {
             Schedule::AfterChanges => (INTERVAL_MIN, true),
             Schedule::Every(interval) => (interval, false),
         };
-        let phase = (f64::from(shard.number() + 1) * SPREAD).fract();
+        let phase = ((f64::from(shard.partition().id().fingerprint()) + 1.0) * SPREAD).fract();
         let mut due_at = Instant::now() + interval.mul_f64(phase);
         let mut failures = 0;
         while timeout_at(due_at, shard.leaving()).await.is_err() {
@@ -90,7 +90,7 @@ impl PeriodicSaves {
                 failures = 0;
                 let late = Instant::now().checked_duration_since(due_at);
                 if let Some(late) = late {
-                    self.keeper.warn_of_late_saves(shard.number(), late);
+                    self.keeper.warn_of_late_saves(shard.name(), late);
                 }
                 due_at = due_at.max(admitted_at + (paused * SERVED_PER_SAVE).min(INTERVAL_MAX));
                 continue;
@@ -203,7 +203,7 @@ impl PeriodicSaves {
 
     fn report(&self, shard: &Shard, cause: String) {
         if shard.is_owned() {
-            shard.say(Remark::PeriodicSaveFailed(self.keeper.warn(shard.number(), cause)));
+            shard.say(Remark::PeriodicSaveFailed(self.keeper.warn(shard.name(), cause)));
         }
     }
 }

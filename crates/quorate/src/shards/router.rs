@@ -2,17 +2,15 @@
 
 use std::{sync::Arc, time::Duration};
 
-use quorate_core::Name;
-use tokio::time::{Instant, timeout};
+use quorate_client::{ErrorKind, internal::Successor};
+use quorate_core::{Name, PartitionId};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{
-    Shard, ShardGuard,
-    definition::{Definition, hash},
-    map::Map,
-    table::Table,
-};
-use crate::{Client, Error};
+use super::{Shard, ShardGuard, ShardId, definition::Definition, map::Map, table::Table};
+use crate::{Client, Error, background::RETRY_AFTER};
+
+const NO_SET: &str = "the set was deleted, or has not been created";
 
 /// How long a copy that has left waits for a successor to appear, since its map can lag.
 const SUCCESSOR_LAG_MAX: Duration = Duration::from_millis(500);
@@ -29,12 +27,17 @@ pub enum Route {
 }
 
 /// Maps keys to the owners of their shards, without a call to the cluster. Cheap to clone.
+///
+/// In a named set, a key is the name of a shard. If the set is deleted and created again, the router follows the new one, whatever
+/// its count or kind.
 #[derive(Debug, Clone)]
 pub struct Router(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
-    definition: Definition,
+    set: Name,
+    /// Confirms that a name is not in the set.
+    client: quorate_client::Client,
     table: Arc<Table>,
     timeout: Duration,
     _map: AbortOnDropHandle<()>,
@@ -47,45 +50,61 @@ impl Router {
         definition: &Definition,
         own: Option<Name>,
     ) -> Result<Self, Error> {
-        let (definition, table) =
-            (definition.clone(), Arc::new(Table::new(definition.initial_count)));
+        let table = Arc::new(Table::new(definition));
         let map = Map::open(&client.raw, definition.clone(), own, table.clone()).await?;
         let _map = AbortOnDropHandle::new(client.background.follow(map.run()));
         let timeout = client.session_ttl + client.config().timeout;
-        Ok(Self(Arc::new(Shared { definition, table, timeout, _map })))
+        let set = definition.name.clone();
+        Ok(Self(Arc::new(Shared { set, client: client.raw.clone(), table, timeout, _map })))
     }
 
     pub(super) fn table(&self) -> &Arc<Table> {
         &self.0.table
     }
 
+    pub(super) fn set(&self) -> &Name {
+        &self.0.set
+    }
+
+    /// Returns whether keys are the names of shards, and are not hashed.
+    #[must_use]
+    pub fn is_named(&self) -> bool {
+        self.0.table.is_named()
+    }
+
     /// Returns the shard of a key: its CRC-32, as in zlib, modulo the count. The hash never
     /// changes, but the count grows with a [resize](crate::ShardSet::resize).
+    ///
+    /// # Panics
+    /// Panics for a router of [`Client::named_shards`], whose shards have no numbers.
     #[must_use]
+    #[track_caller]
     pub fn shard_of(&self, key: impl AsRef<[u8]>) -> u32 {
-        self.0.table.number(hash(key.as_ref()))
+        number_of_key(self, key.as_ref()).expect("the shards of a named set have no numbers")
     }
 
-    /// Returns where a key is served, or `None` if its shard has no owner, is moving, or pauses for a periodic save.
+    /// Returns where a key is served, or `None` if its shard has no owner, is moving, or pauses for a periodic save. In a named
+    /// set, it is also `None` for a name that this router does not know, which may have just been added.
     #[must_use]
     pub fn try_route(&self, key: impl AsRef<[u8]>) -> Option<Route> {
-        self.0.table.route(hash(key.as_ref()), &[])
+        self.0.table.route(key.as_ref(), &[])
     }
 
-    /// Returns the guard of a shard by its number, if this process serves it. Keep it while you work on the shard: a
+    /// Returns the guard of a shard by its number or name, if this process serves it. Keep it while you work on the shard: a
     /// handoff waits for it.
     ///
     /// It also returns `None` while a shard with state pauses for a periodic save. [`Router::wait_for_guard`] waits for that.
     #[must_use]
-    pub fn guard(&self, number: u32) -> Option<ShardGuard> {
-        self.0.table.guard(number, &[])
+    pub fn guard<'a>(&self, shard: impl Into<ShardId<'a>>) -> Option<ShardGuard> {
+        self.0.table.guard(&shard.into(), &[])
     }
 
     /// Like [`Router::guard`], but waits while the shard pauses for a periodic save.
-    pub async fn wait_for_guard(&self, number: u32) -> Option<ShardGuard> {
-        match self.guard(number) {
+    pub async fn wait_for_guard<'a>(&self, shard: impl Into<ShardId<'a>>) -> Option<ShardGuard> {
+        let id = shard.into();
+        match self.0.table.guard(&id, &[]) {
             Some(guard) => Some(guard),
-            None => guard_holding(self, number, &self.0.table.held_by_current_task()).await,
+            None => guard_holding(self, &id, &self.0.table.held_guards.of_current_task()).await,
         }
     }
 
@@ -98,11 +117,13 @@ impl Router {
     /// Fails with [`Error::NoOwner`] after the session TTL plus the client's timeout (15 s by
     /// default), or within a second if this copy has left and no other remains. Fails with
     /// [`Error::Stopped`] after the node was shut down.
+    ///
+    /// In a named set, it fails with [`Error::NoSuchShard`] once a linearizable read has confirmed that the name is not in the set.
     pub async fn route(&self, key: impl AsRef<[u8]>) -> Result<Route, Error> {
-        let hash = hash(key.as_ref());
-        match self.0.table.route(hash, &[]) {
+        let key = key.as_ref();
+        match self.0.table.route(key, &[]) {
             Some(route) => Ok(route),
-            None => self.wait_for_route(hash, &self.0.table.held_by_current_task()).await,
+            None => self.wait_for_route(key, &self.0.table.held_guards.of_current_task()).await,
         }
     }
 
@@ -110,11 +131,12 @@ impl Router {
     /// changed. Call it when forwarding has failed, then route again in either case: an owner can
     /// recover without a change of the map.
     pub async fn wait_for_move(&self, key: impl AsRef<[u8]>, owner: &str, limit: Duration) -> bool {
-        let (table, hash) = (&self.0.table, hash(key.as_ref()));
+        let table = &self.0.table;
+        let key = key.as_ref();
         let moved = async {
             loop {
                 let changed = table.changed();
-                if !matches!(table.route(hash, &[]), Some(Route::Remote(at)) if &*at == owner) {
+                if !matches!(table.route(key, &[]), Some(Route::Remote(at)) if &*at == owner) {
                     return;
                 }
                 changed.await;
@@ -123,27 +145,30 @@ impl Router {
         timeout(limit, moved).await.is_ok()
     }
 
-    async fn wait_for_route(&self, hash: u32, held: &[Shard]) -> Result<Route, Error> {
+    async fn wait_for_route(&self, key: &[u8], held: &[Shard]) -> Result<Route, Error> {
         let began = Instant::now();
         tokio::select! {
             biased;
-            found = timeout(self.0.timeout, self.wait_for_owner(hash, held)) => {
-                found.unwrap_or_else(|_| Err(self.no_owner(hash, self.0.timeout)))
+            found = timeout(self.0.timeout, self.wait_for_owner(key, held)) => {
+                found.unwrap_or_else(|_| Err(self.no_owner(key, self.0.timeout, self.why_no_owner(key))))
             }
-            () = self.0.table.interrupted.notified() => Err(Error::NoOwner {
-                set: self.0.definition.name.to_string(),
-                shard: self.0.table.number(hash),
-                waited: began.elapsed(),
-                cause: "a handoff on this worker is overdue, and may be waiting for this request".to_owned(),
+            cause = self.until_absent(key) => Err(Error::NoSuchShard {
+                set: self.0.set.to_string(),
+                name: String::from_utf8_lossy(key).into_owned(),
+                cause,
             }),
+            () = self.0.table.interrupted.notified() => {
+                let cause = "a handoff on this worker is overdue, and may be waiting for this request";
+                Err(self.no_owner(key, began.elapsed(), cause.to_owned()))
+            }
         }
     }
 
-    async fn wait_for_owner(&self, hash: u32, held: &[Shard]) -> Result<Route, Error> {
+    async fn wait_for_owner(&self, key: &[u8], held: &[Shard]) -> Result<Route, Error> {
         let (table, began) = (&self.0.table, Instant::now());
         loop {
             let changed = table.changed();
-            if let Some(route) = table.route(hash, held) {
+            if let Some(route) = table.route(key, held) {
                 return Ok(route);
             }
             if table.is_stopped() {
@@ -152,28 +177,81 @@ impl Router {
             if !table.is_abandoned() {
                 changed.await;
             } else if timeout(SUCCESSOR_LAG_MAX, changed).await.is_err() {
-                return Err(self.no_owner(hash, began.elapsed()));
+                return Err(self.no_owner(key, began.elapsed(), self.why_no_owner(key)));
             }
         }
     }
 
-    fn no_owner(&self, hash: u32, waited: Duration) -> Error {
-        let shard = self.0.table.number(hash);
-        let set = self.0.definition.name.to_string();
-        let own = self.0.table.denial().or_else(|| self.0.table.load_problem(shard));
-        let cause = match (own, self.0.table.problem()) {
-            (Some(cause), _) => cause,
-            _ if self.0.table.is_abandoned() => "the last worker has left the set".to_owned(),
-            (_, Some(problem)) => format!("the shard map is outdated: {problem}"),
-            _ => {
-                format!(
-                    "its handoff is slow, no worker serves the set, or a policy such as the restart grace holds the shard; \
-                     see `quorate partition explain {set}/{shard}`"
-                )
+    /// Completes, with the cause, once it is certain that a named set lacks this name. The map alone does not prove that,
+    /// since it may lag behind an add that has returned.
+    async fn until_absent(&self, name: &[u8]) -> String {
+        loop {
+            let changed = self.0.table.changed();
+            if !self.0.table.lacks(name) {
+                changed.await;
+            } else if let Some(cause) = Box::pin(self.why_absent(name)).await {
+                return cause;
+            } else {
+                sleep(RETRY_AFTER).await;
             }
-        };
-        Error::NoOwner { set, shard, waited, cause }
+        }
     }
+
+    /// Asks the cluster. Returns `None` if the set has the name, or the cluster does not respond.
+    async fn why_absent(&self, name: &[u8]) -> Option<String> {
+        let Shared { set, client, .. } = &*self.0;
+        let Ok(name) = str::from_utf8(name) else { return Some("a name must be UTF-8".to_owned()) };
+        let id = match PartitionId::named(set.clone(), name) {
+            Ok(id) => id,
+            Err(fault) => return Some(format!("a name {fault}")),
+        };
+
+        let restored = Successor::seen_by(client).map(|successor| successor.client(client));
+        match restored.as_ref().unwrap_or(client).list_routes(Some(set)).of_partition(&id).await {
+            Ok(routes) => {
+                routes.value.is_empty().then(|| "it was removed, or has not been added".to_owned())
+            }
+            Err(error) => (error.kind() == ErrorKind::NotFound).then(|| NO_SET.to_owned()),
+        }
+    }
+
+    fn why_no_owner(&self, key: &[u8]) -> String {
+        let table = &self.0.table;
+        let id = table.shard_of(key);
+        if let Some(cause) = table.denial().or_else(|| table.load_problem(&id)) {
+            return cause;
+        }
+        if table.is_abandoned() {
+            return "the last worker has left the set".to_owned();
+        }
+        if let Some(problem) = table.problem() {
+            return format!("the shard map is outdated: {problem}");
+        }
+
+        let explain = match id {
+            ShardId::Number(_) if table.present().borrow().is_none() => return NO_SET.to_owned(),
+            ShardId::Number(number) => format!("{}/{number}", self.0.set),
+            ShardId::Name(name) => format!("'{}/{}'", self.0.set, name.replace('\'', r"'\''")),
+        };
+        format!(
+            "its handoff is slow, no worker serves the set, or a policy such as the restart grace holds the shard; \
+             see `quorate partition explain {explain}`"
+        )
+    }
+
+    fn no_owner(&self, key: &[u8], waited: Duration, cause: String) -> Error {
+        let (shard, name) = match self.0.table.shard_of(key) {
+            ShardId::Number(number) => (number, None),
+            ShardId::Name(name) => (u32::MAX, Some(name.into_owned())),
+        };
+        Error::NoOwner { set: self.0.set.to_string(), shard, name, waited, cause }
+    }
+}
+
+/// Like [`Router::shard_of`], but returns `None` where that panics.
+#[must_use]
+pub fn number_of_key(router: &Router, key: &[u8]) -> Option<u32> {
+    router.0.table.number(key)
 }
 
 /// Like [`Router::route`], for a request that is no tokio task and has guards of the `held` shards.
@@ -181,16 +259,20 @@ impl Router {
 /// # Errors
 /// Fails like [`Router::route`].
 pub async fn route_holding(router: &Router, key: &[u8], held: &[Shard]) -> Result<Route, Error> {
-    router.wait_for_route(hash(key), held).await
+    router.wait_for_route(key, held).await
 }
 
 /// Like [`Router::wait_for_guard`], for a request that is no tokio task and has guards of the `held` shards.
-pub async fn guard_holding(router: &Router, number: u32, held: &[Shard]) -> Option<ShardGuard> {
+pub async fn guard_holding(
+    router: &Router,
+    id: &ShardId<'_>,
+    held: &[Shard],
+) -> Option<ShardGuard> {
     let table = &router.0.table;
     loop {
         let changed = table.changed();
-        let guard = table.guard(number, held);
-        if guard.is_some() || !table.serves(number) {
+        let guard = table.guard(id, held);
+        if guard.is_some() || !table.serves(id) {
             return guard;
         }
         changed.await;

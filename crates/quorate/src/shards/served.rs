@@ -37,11 +37,11 @@ impl ServedSet {
     }
 
     pub(crate) async fn has_others(&self, client: &Client) -> Result<bool, Error> {
+        let present = self.table.present().borrow().clone();
+        let set = present.as_ref().unwrap_or(&self.definition);
         Ok(client.list_workers().local().await?.value.iter().any(
             |FoundWorker { name, worker: it, .. }| {
-                *name != self.worker
-                    && it.value.session.is_some()
-                    && self.definition.is_served_by(&it.value)
+                *name != self.worker && it.value.session.is_some() && set.is_served_by(&it.value)
             },
         ))
     }

@@ -102,7 +102,7 @@ impl<'a> Serving<'a> {
     pub(super) fn suspend(&self) {
         self.shard.end_handle();
         let cause = "this worker is suspended until a coordinator confirms its session";
-        self.owner.table.explain(self.shard.number(), cause);
+        self.owner.table.explain(&self.shard, cause);
     }
 
     pub(super) fn resume(&mut self) {
@@ -224,7 +224,7 @@ impl<'a> Serving<'a> {
         self.owner
             .state
             .iter()
-            .fold(cause.to_owned(), |cause, it| it.warn(self.shard.number(), cause))
+            .fold(cause.to_owned(), |cause, it| it.warn(self.shard.name(), cause))
     }
 
     /// Records that it is handed off, and drops the state. The future waits for the destructor, which may free what the
@@ -288,7 +288,7 @@ impl Drop for Serving<'_> {
         let Some(cause) = self.loss.take() else { return metrics.handed_off.inc() };
         metrics.lost.inc();
         if let Some(callbacks) = state {
-            return callbacks.report_loss(self.shard.number(), cause);
+            return callbacks.report_loss(&self.shard, cause);
         }
         events.lost(&self.shard);
     }

@@ -4,7 +4,6 @@
 //! period of serving have their own.
 
 use std::{
-    collections::BTreeMap,
     fmt::Display,
     ops::Deref,
     sync::{
@@ -13,7 +12,6 @@ use std::{
     },
 };
 
-use parking_lot::Mutex;
 use quorate_client::{
     Call, Client, Error, FoundRecord, IntoKey, IntoRange, IntoValue, OwnedPartition,
     TransactionBuilder,
@@ -28,7 +26,8 @@ use tokio::{
 use tokio_util::task::{TaskTracker, task_tracker::TaskTrackerToken};
 
 use super::{
-    standby::Keys,
+    held_guards::{HeldGuards, Holder},
+    keys::Keys,
     state::AnyState,
     task_gate::TaskGate,
     traffic::{Entrant, Traffic},
@@ -55,9 +54,6 @@ enum User {
     Other,
 }
 
-/// A task. `None` stands for all code outside of tasks.
-type Holder = Option<task::Id>;
-
 struct State {
     keys: Keys,
     partition: OwnedPartition,
@@ -65,8 +61,6 @@ struct State {
     guards: TaskTracker,
     traffic: Arc<Traffic>,
     task_gate: TaskGate,
-    /// How many of the guards each task has routed to.
-    holders: Mutex<BTreeMap<Holder, usize>>,
     save_lock: Arc<tokio::sync::Mutex<()>>,
     /// The epoch in which the shard's state was loaded. It is earlier if the state has outlived a session.
     loaded_in: Epoch,
@@ -80,6 +74,7 @@ struct State {
 #[derive(Debug, Clone)]
 pub(super) struct Inbox {
     pub(super) loads: Loads,
+    pub(super) held_guards: Arc<HeldGuards>,
     /// Emptied without waiting for the cluster.
     pub(super) remarks: mpsc::UnboundedSender<(OwnedPartition, Remark)>,
 }
@@ -125,7 +120,6 @@ impl Shard {
             guards,
             traffic: Arc::default(),
             task_gate: TaskGate::default(),
-            holders: Mutex::default(),
             save_lock: Arc::default(),
             loaded_in,
             was_routed: false.into(),
@@ -146,7 +140,6 @@ impl Shard {
             guards: old.guards.clone(),
             traffic: old.traffic.clone(),
             task_gate: old.task_gate.clone(),
-            holders: Mutex::default(),
             save_lock: old.save_lock.clone(),
             loaded_in: old.loaded_in,
             was_routed: self.was_routed().into(),
@@ -193,20 +186,37 @@ impl Shard {
         *self.0.has_ended.borrow()
     }
 
-    /// Returns the shard's number, from 0 to the count minus 1.
+    /// Returns the shard's name within its set, such as `acme`. In a hashed set, that is its number.
     #[must_use]
-    pub fn number(&self) -> u32 {
-        self.0.state.keys.number
+    pub fn name(&self) -> &str {
+        self.keys().name()
     }
 
-    /// Returns whether a key is in this shard. That does not change within an epoch.
+    /// Returns whether the shard is in a [named set](crate::Client::named_shards).
+    #[must_use]
+    pub fn is_named(&self) -> bool {
+        self.keys().is_named()
+    }
+
+    /// Returns the shard's number, from 0 to the count minus 1.
+    ///
+    /// # Panics
+    /// Panics in a named set, whose shards have no numbers. [`Shard::lineage`] works in both kinds of set.
+    #[must_use]
+    #[track_caller]
+    pub fn number(&self) -> u32 {
+        self.keys().number()
+    }
+
+    /// Returns whether a key is in this shard. That does not change within an epoch. A named shard contains only its name.
     #[must_use]
     pub fn contains(&self, key: impl AsRef<[u8]>) -> bool {
         self.0.state.keys.contains(key.as_ref())
     }
 
     /// Returns the names of this shard and of those that it was [split](crate::ShardSet::resize) from, newest first, such
-    /// as `["5-of-8", "1"]`. Before any resize, that is its number alone.
+    /// as `["5-of-8", "1"]`. Before any resize, that is its number alone. In a named set, it is the shard's name, with `%`
+    /// and `/` escaped, so that it is one segment of a key or a path.
     ///
     /// Save state under the first name. Load it from the first that has any, and keep the keys that the shard
     /// [contains](Shard::contains).
@@ -226,8 +236,8 @@ impl Shard {
         drop(self.0.state.inbox.remarks.send((self.0.state.partition.clone(), remark)));
     }
 
-    pub(super) fn count(&self) -> u32 {
-        self.0.state.keys.count()
+    pub(super) fn keys(&self) -> &Keys {
+        &self.0.state.keys
     }
 
     /// Returns the epoch of this ownership: every later owner of the shard has a higher
@@ -373,8 +383,9 @@ impl Shard {
         &self.0.state.task_gate
     }
 
-    pub(super) fn is_held_by_current_task(&self) -> bool {
-        self.0.state.holders.lock().contains_key(&task::try_id())
+    /// Returns a number that all handles of this shard and epoch share, and no other shard has while one of them lives.
+    pub(super) fn ownership_key(&self) -> usize {
+        Arc::as_ptr(&self.0.state).addr()
     }
 
     pub(super) fn is_guarded(&self) -> bool {
@@ -400,7 +411,11 @@ impl Shard {
 impl std::fmt::Debug for Shard {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let mut shard = f.debug_struct("Shard");
-        shard.field("number", &self.number()).field("epoch", &self.epoch()).finish_non_exhaustive()
+        match self.is_named() {
+            true => shard.field("name", &self.name()),
+            false => shard.field("number", &self.number()),
+        };
+        shard.field("epoch", &self.epoch()).finish_non_exhaustive()
     }
 }
 
@@ -431,18 +446,15 @@ pub async fn task_released(shard: &Shard) {
 impl ShardGuard {
     pub(super) fn held_by_current_task(mut self) -> Self {
         let holder = *self.holder.insert(task::try_id());
-        *self.shard.0.state.holders.lock().entry(holder).or_default() += 1;
+        self.shard.0.state.inbox.held_guards.add(holder, &self.shard);
         self
     }
 }
 
 impl Drop for ShardGuard {
     fn drop(&mut self) {
-        let Some(holder) = self.holder else { return };
-        let mut holders = self.shard.0.state.holders.lock();
-        match holders.get_mut(&holder) {
-            Some(count @ 2..) => *count -= 1,
-            _ => drop(holders.remove(&holder)),
+        if let Some(holder) = self.holder {
+            self.shard.0.state.inbox.held_guards.remove(holder, &self.shard);
         }
     }
 }

@@ -1,37 +1,9 @@
 //! A copy's view of a shard that it follows.
 
-use std::sync::Arc;
-
-use quorate_core::internal::{shard_of, shard_set::lineage};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// The keys of a shard: its number, and the counts that its set has had.
-#[derive(Debug, Clone)]
-pub(super) struct Keys {
-    pub(super) number: u32,
-    /// Never empty.
-    counts: Arc<[u32]>,
-}
-
-impl Keys {
-    /// `counts` is empty for a set that still has its `first` count.
-    pub(super) fn new(number: u32, counts: &[u32], first: u32) -> Self {
-        Self { number, counts: if counts.is_empty() { [first].into() } else { counts.into() } }
-    }
-
-    pub(super) fn count(&self) -> u32 {
-        self.counts[self.counts.len() - 1]
-    }
-
-    pub(super) fn contains(&self, key: &[u8]) -> bool {
-        shard_of(key, self.count()) == self.number
-    }
-
-    pub(super) fn lineage(&self) -> Vec<String> {
-        lineage(self.number, &self.counts)
-    }
-}
+use super::keys::Keys;
 
 /// A shard that this copy follows, in order to take over from its owner. It has no epoch, and must write nothing. Cheap
 /// to clone. See [`StatefulShardSet::standbys`](crate::StatefulShardSet::standbys).
@@ -49,10 +21,26 @@ impl Standby {
         Self { keys, owner, is_ready, ended: CancellationToken::new() }
     }
 
-    /// Returns the shard's number.
+    /// Returns the same as [`Shard::name`](crate::Shard::name).
     #[must_use]
+    pub fn name(&self) -> &str {
+        self.keys.name()
+    }
+
+    /// Returns whether the shard is in a named set.
+    #[must_use]
+    pub fn is_named(&self) -> bool {
+        self.keys.is_named()
+    }
+
+    /// Returns the shard's number.
+    ///
+    /// # Panics
+    /// Panics in a named set, whose shards have no numbers.
+    #[must_use]
+    #[track_caller]
     pub fn number(&self) -> u32 {
-        self.keys.number
+        self.keys.number()
     }
 
     /// Returns whether a key is in this shard.

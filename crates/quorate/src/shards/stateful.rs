@@ -25,6 +25,8 @@ pub struct StatefulShardSet<S> {
     callbacks: Callbacks,
     /// Measures how busy the callbacks keep the host. `None` uses its event loop.
     pacer: Option<Host>,
+    /// Whether `preload` takes a number.
+    needs_numbers: bool,
     state: PhantomData<fn() -> S>,
 }
 
@@ -70,7 +72,13 @@ impl ShardSet {
             follow: None,
             clone: None,
         };
-        StatefulShardSet { set: self, callbacks, pacer: None, state: PhantomData }
+        StatefulShardSet {
+            set: self,
+            callbacks,
+            pacer: None,
+            needs_numbers: false,
+            state: PhantomData,
+        }
     }
 }
 
@@ -82,7 +90,7 @@ pub fn paced_by<S>(set: StatefulShardSet<S>, probe: Probe) -> StatefulShardSet<S
 impl<S: Send + Sync + 'static> StatefulShardSet<S> {
     /// Makes a planned move wait up to `timeout` for `preload`, which gets the shard's number. The
     /// previous owner still serves the shard meanwhile, so `load` must bring the result up to date. An error cancels
-    /// a move that was optional.
+    /// a move that was optional. A named set needs [`StatefulShardSet::warm_up_by_name`] instead.
     pub fn warm_up<Preload>(
         mut self,
         timeout: Duration,
@@ -92,8 +100,23 @@ impl<S: Send + Sync + 'static> StatefulShardSet<S> {
         Preload: Future<Output = Result<S, JobError>> + Send + 'static,
     {
         self.callbacks.preload =
-            Some(Arc::new(move |number| preload(number).map_ok(AnyState::new).boxed()));
-        Self { set: self.set.warm_up(timeout), ..self }
+            Some(Arc::new(move |keys| preload(keys.number()).map_ok(AnyState::new).boxed()));
+        Self { set: self.set.warm_up(timeout), needs_numbers: true, ..self }
+    }
+
+    /// Like [`StatefulShardSet::warm_up`], for a `preload` that gets the shard's [name](Shard::name).
+    pub fn warm_up_by_name<Preload>(
+        mut self,
+        timeout: Duration,
+        preload: impl Fn(String) -> Preload + Send + Sync + 'static,
+    ) -> Self
+    where
+        Preload: Future<Output = Result<S, JobError>> + Send + 'static,
+    {
+        self.callbacks.preload = Some(Arc::new(move |keys| {
+            preload(keys.name().to_owned()).map_ok(AnyState::new).boxed()
+        }));
+        Self { set: self.set.warm_up(timeout), needs_numbers: false, ..self }
     }
 
     /// Gives each shard `count` standbys, 0 to 4, and lets this copy be one. The copy that starts last decides the count.
@@ -168,7 +191,14 @@ impl<S: Send + Sync + 'static> StatefulShardSet<S> {
     /// # Errors
     /// Fails like [`ShardSet::serve_at`].
     pub async fn serve_at(self, address: impl ToString) -> Result<StatefulShards<S>, Error> {
-        let Self { set, callbacks, pacer, state } = self;
+        let Self { set, callbacks, pacer, needs_numbers, state } = self;
+        if needs_numbers && set.count.is_none() {
+            let message = format!(
+                "the shards of the named set {} have no numbers; use `warm_up_by_name`",
+                set.name
+            );
+            return Err(Error::Invalid(message));
+        }
         let pacer = pacer.unwrap_or_else(|| set.client.host());
         let keeper = Arc::new(StateKeeper::new(&set, callbacks, pacer));
         let shards = set.start(address.to_string(), Some(keeper.clone())).await?;
@@ -193,7 +223,7 @@ impl<S: 'static> StatefulShards<S> {
         state_of(shard).filter(|_| is_ours).expect("the guard must come from this set's router")
     }
 
-    /// Returns the loaded shards that this copy currently serves, sorted by number.
+    /// Returns the loaded shards that this copy currently serves, sorted by number or name.
     #[must_use]
     pub fn owned(&self) -> Vec<Shard> {
         self.shards.owned()
@@ -201,21 +231,26 @@ impl<S: 'static> StatefulShards<S> {
 
     /// Returns whether a deploy may count on this copy. It is false until its first shards are loaded, or the cluster says that
     /// it is owed none. It is also false while it is cut off from the cluster, while it cannot load any, and while its tasks fail and those of other copies do not.
+    /// So it is while its hashed set is deleted, or its set was [replaced](Error::SetReplaced).
     /// [`Client::is_ready`](crate::Client::is_ready) includes it.
     #[must_use]
     pub fn is_ready(&self) -> bool {
-        self.shards.router.table().is_ready() && !self.shards.stop.is_cancelled()
+        self.shards.is_ready()
     }
 
     /// Waits until shards have ended without being saved, and returns [`Error::StateLost`]. It returns
-    /// each loss once. Cancel-safe.
+    /// each loss once. It returns [`Error::SetReplaced`] once if this copy cannot serve a set that was created again. Cancel-safe.
     pub async fn lost(&self) -> Error {
         loop {
             let has_losses = self.keeper.has_losses.notified();
             if let Some(error) = self.keeper.take_losses() {
                 return error;
             }
-            has_losses.await;
+            tokio::select! {
+                biased;
+                () = has_losses => {}
+                error = self.shards.replaced() => return error,
+            }
         }
     }
 

@@ -4,33 +4,42 @@
 //! only if that contains it, however far the map lags behind a resize.
 
 use std::{
+    collections::BTreeMap,
     sync::{
-        Arc, OnceLock,
+        Arc,
         atomic::{AtomicBool, AtomicU32, Ordering},
     },
     time::Duration,
 };
 
 use parking_lot::{Mutex, RwLock};
-use quorate_core::internal::shard_set::SHARDS_MAX;
 use tokio::{
-    sync::{Notify, futures::Notified},
+    sync::{Notify, futures::Notified, watch},
     time::Instant,
 };
 
-use super::{Route, Shard, ShardGuard, state::AnyState, traffic::Entrant};
+use super::{
+    Route, Shard, ShardGuard, ShardId, definition::Definition, held_guards::HeldGuards, keys::hash,
+    state::AnyState, traffic::Entrant,
+};
 
-const PAGE_SLOTS: u32 = 64;
+/// Requests for different shards rarely share one of this many locks.
+const STRIPES: u32 = 256;
 
-type Page = Box<[RwLock<Slot>]>;
+type Stripe = RwLock<BTreeMap<ShardId<'static>, Slot>>;
 
 /// The routing table of a shard set: one slot per shard, with its local or remote owner.
 #[derive(Debug)]
 pub(super) struct Table {
-    /// Allocated on first use, since the set may grow.
-    pages: Box<[OnceLock<Page>]>,
-    /// The number of shards, including those that wait for their parents to split.
+    /// Invariant: no slot is empty.
+    stripes: Box<[Stripe]>,
+    /// The set that has the name now. `None` while there is none, or it has no shards.
+    present: watch::Sender<Option<Definition>>,
+    /// Whether keys are looked up by name. While no set is present, this and `count` describe the last or the expected one.
+    is_named: AtomicBool,
+    /// The number of shards of the last hashed set, including those that wait for their parents to split. 0 if there was none.
     count: AtomicU32,
+    pub(super) held_guards: Arc<HeldGuards>,
     changed: Notify,
     /// Fails the requests that wait for a route.
     pub(super) interrupted: Notify,
@@ -45,6 +54,8 @@ pub(super) struct Table {
     has_successor: AtomicBool,
     /// False while this process has yet to load its first shards, or cannot.
     is_ready: AtomicBool,
+    /// Whether this process cannot serve the set that has the name now.
+    is_unfit: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -58,9 +69,31 @@ struct Slot {
     remote: Option<Arc<str>>,
     /// The shard that still has its keys.
     parent: Option<u32>,
+    /// Whether the map has the shard.
+    is_listed: bool,
 }
 
 impl Slot {
+    fn is_empty(&self) -> bool {
+        !self.is_listed && self.local.is_none() && self.loading.is_none()
+    }
+
+    /// `hash` is that of the key, in a hashed set.
+    fn route(&self, hash: Option<u32>, held: &[Shard]) -> Option<Route> {
+        match &self.local {
+            Some(shard) if !shard.is_owned() => self.remote.clone().map(Route::Remote),
+            Some(shard) if hash.is_some_and(|hash| !shard.keys().contains_hash(hash)) => None,
+            Some(shard) if self.is_draining => {
+                if !held.iter().any(|held| held.is_handing_off() && held.is_guarded()) {
+                    return None;
+                }
+                shard.admit(self.state.clone(), Entrant::Awaited).map(Route::Local)
+            }
+            Some(shard) => self.admit(shard, held).map(Route::Local),
+            None => self.remote.clone().map(Route::Remote),
+        }
+    }
+
     fn served(&self) -> Option<&Shard> {
         self.local.as_ref().filter(|it| !self.is_draining && it.is_owned())
     }
@@ -74,10 +107,13 @@ impl Slot {
 }
 
 impl Table {
-    pub(super) fn new(count: u32) -> Self {
+    pub(super) fn new(expected: &Definition) -> Self {
         Self {
-            pages: (0..SHARDS_MAX / PAGE_SLOTS).map(|_| OnceLock::new()).collect(),
-            count: count.into(),
+            stripes: (0..STRIPES).map(|_| Stripe::default()).collect(),
+            present: watch::Sender::new(None),
+            is_named: expected.is_named.into(),
+            count: expected.initial_count.into(),
+            held_guards: Arc::new(HeldGuards::new()),
             changed: Notify::new(),
             interrupted: Notify::new(),
             problem: Mutex::default(),
@@ -86,47 +122,59 @@ impl Table {
             has_left: false.into(),
             has_successor: false.into(),
             is_ready: true.into(),
+            is_unfit: false.into(),
         }
     }
 
-    /// Returns the shard of the keys with this hash.
-    pub(super) fn number(&self, hash: u32) -> u32 {
-        let number = hash % self.count.load(Ordering::Acquire);
-        self.slot(number).and_then(|slot| slot.read().parent).unwrap_or(number)
+    pub(super) fn is_named(&self) -> bool {
+        self.is_named.load(Ordering::Acquire)
     }
 
-    /// Returns the route of the keys with this hash, or `None` if their shard has no owner, is moving, or pauses for a save.
+    /// Returns the number of a key's shard, unless the set has always been named.
+    pub(super) fn number(&self, key: &[u8]) -> Option<u32> {
+        let number = hash(key).checked_rem(self.count.load(Ordering::Acquire))?;
+        Some(self.read(&number.into(), |slot| slot.parent).unwrap_or(number))
+    }
+
+    /// Returns the shard of a key. In a named set, that need not exist.
+    pub(super) fn shard_of<'k>(&self, key: &'k [u8]) -> ShardId<'k> {
+        let number = if self.is_named() { None } else { self.number(key) };
+        // No shard has the empty name.
+        number.map_or_else(|| str::from_utf8(key).unwrap_or_default().into(), ShardId::Number)
+    }
+
+    /// Returns whether the set is named, and the map lacks this name.
+    pub(super) fn lacks(&self, key: &[u8]) -> bool {
+        let is_listed = |slot: &Slot| slot.is_listed.then_some(());
+        self.is_named() && self.read(&self.shard_of(key), is_listed).is_none()
+    }
+
+    /// Returns the route of a key, or `None` if its shard has no owner, is moving, or pauses for a save.
     ///
     /// A request that has `held` guards of a leaving shard is still admitted to a draining one. Otherwise the request and
     /// the handoffs would wait for each other. Its new guard does not count as held, so the drain ends.
-    pub(super) fn route(&self, hash: u32, held: &[Shard]) -> Option<Route> {
-        let mut slot = self.slot(hash % self.count.load(Ordering::Acquire))?.read();
-        if let Some(parent) = slot.parent {
-            drop(slot);
-            slot = self.slot(parent)?.read();
+    pub(super) fn route(&self, key: &[u8], held: &[Shard]) -> Option<Route> {
+        if self.is_named() {
+            return self.read(&str::from_utf8(key).ok()?.into(), |slot| slot.route(None, held));
         }
-        match &slot.local {
-            Some(shard) if !shard.is_owned() => slot.remote.clone().map(Route::Remote),
-            Some(shard) if hash % shard.count() != shard.number() => None,
-            Some(shard) if slot.is_draining => {
-                if !held.iter().any(|held| held.is_handing_off() && held.is_guarded()) {
-                    return None;
-                }
-                shard.admit(slot.state.clone(), Entrant::Awaited).map(Route::Local)
-            }
-            Some(shard) => slot.admit(shard, held).map(Route::Local),
-            None => slot.remote.clone().map(Route::Remote),
-        }
+
+        let hash = hash(key);
+        let number = hash % self.count.load(Ordering::Acquire);
+        let mut parent = None;
+        let route = self.read(&number.into(), |slot| {
+            parent = slot.parent;
+            if parent.is_some() { None } else { slot.route(Some(hash), held) }
+        });
+        route.or_else(|| self.read(&parent?.into(), |slot| slot.route(Some(hash), held)))
     }
 
     /// Returns the guard of a shard that this process serves, unless it pauses for a save.
-    pub(super) fn guard(&self, number: u32, held: &[Shard]) -> Option<ShardGuard> {
-        let slot = self.slot(number)?.read();
-        slot.admit(slot.served()?, held)
+    pub(super) fn guard(&self, id: &ShardId<'_>, held: &[Shard]) -> Option<ShardGuard> {
+        self.read_served(id, |slot, shard| slot.admit(shard, held))
     }
 
-    pub(super) fn serves(&self, number: u32) -> bool {
-        self.slot(number).is_some_and(|slot| slot.read().served().is_some())
+    pub(super) fn serves(&self, id: &ShardId<'_>) -> bool {
+        self.read_served(id, |_, _| Some(())).is_some()
     }
 
     /// Lets the requests that wait for a route try again.
@@ -134,30 +182,39 @@ impl Table {
         self.changed.notify_waiters();
     }
 
-    /// Returns the shards whose guards the calling task has routed to.
-    pub(super) fn held_by_current_task(&self) -> Vec<Shard> {
-        let held =
-            |slot: &Slot| slot.local.as_ref().filter(|it| it.is_held_by_current_task()).cloned();
-        self.slots().filter_map(|slot| held(&slot.read())).collect()
-    }
-
-    pub(super) fn set_count(&self, count: u32) {
-        self.count.store(count, Ordering::Release);
+    /// Records which set has the name now.
+    pub(super) fn set_present(&self, set: Option<&Definition>) {
+        if self.present.borrow().as_ref() == set {
+            return;
+        }
+        if let Some(set) = set {
+            // The count comes first, so that a reader never hashes with 0.
+            if !set.is_named {
+                self.count.store(set.count, Ordering::Release);
+            }
+            self.is_named.store(set.is_named, Ordering::Release);
+        }
+        self.present.send_replace(set.cloned());
         self.changed.notify_waiters();
     }
 
-    pub(super) fn set_parent(&self, number: u32, parent: Option<u32>) {
-        self.change(number, |slot| slot.parent = parent);
+    pub(super) fn present(&self) -> watch::Receiver<Option<Definition>> {
+        self.present.subscribe()
     }
 
-    /// Returns the shards that this process serves, sorted by number.
+    /// Returns the shards that this process serves, sorted by number or name.
     pub(super) fn local(&self) -> Vec<Shard> {
-        self.slots().filter_map(|slot| slot.read().served().cloned()).collect()
+        let mut shards = Vec::new();
+        for stripe in &self.stripes {
+            shards.extend(stripe.read().values().filter_map(Slot::served).cloned());
+        }
+        shards.sort_by(|a, b| a.keys().id().cmp(&b.keys().id()));
+        shards
     }
 
     /// Routes a shard's requests to this process.
     pub(super) fn publish(&self, shard: &Shard, state: Option<AnyState>) {
-        self.change(shard.number(), |slot| {
+        self.change(&shard.keys().id(), |slot| {
             (slot.local, slot.state, slot.loading) = (Some(shard.clone()), state, None);
             slot.is_draining = false;
         });
@@ -165,31 +222,48 @@ impl Table {
 
     /// Admits no new requests to a shard.
     pub(super) fn drain(&self, shard: &Shard) {
-        self.change(shard.number(), |slot| slot.is_draining = true);
+        self.change(&shard.keys().id(), |slot| slot.is_draining = true);
     }
 
     /// Stops routing a shard's requests to this process, unless a later epoch has replaced this
     /// one.
     pub(super) fn withdraw(&self, shard: &Shard) {
-        self.change(shard.number(), |slot| {
+        self.change(&shard.keys().id(), |slot| {
             if slot.local.take_if(|it| it.epoch() == shard.epoch()).is_some() {
                 slot.state = None;
             }
         });
     }
 
-    pub(super) fn set_remote(&self, number: u32, address: Option<Arc<str>>) {
-        self.change(number, |slot| {
-            slot.loading.take_if(|_| address.is_some());
-            slot.remote = address;
+    /// Records a shard of the map, with its remote owner and the shard that still has its keys.
+    pub(super) fn list(&self, id: &ShardId<'_>, remote: Option<Arc<str>>, parent: Option<u32>) {
+        self.change(id, |slot| {
+            slot.loading.take_if(|_| remote.is_some());
+            slot.remote = remote;
+            slot.parent = parent;
+            slot.is_listed = true;
+        });
+    }
+
+    /// Records that a shard has left the map.
+    pub(super) fn unlist(&self, id: &ShardId<'_>) {
+        self.change(id, |slot| {
+            slot.loading = None;
+            slot.remote = None;
+            slot.parent = None;
+            slot.is_listed = false;
         });
     }
 
     /// Records why a shard that was granted to this process is not served. An empty cause clears that.
-    pub(super) fn explain(&self, number: u32, cause: &str) {
-        self.change(number, |slot| {
+    pub(super) fn explain(&self, shard: &Shard, cause: &str) {
+        self.change(&shard.keys().id(), |slot| {
             slot.loading = Some(cause.to_owned()).filter(|it| !it.is_empty())
         });
+    }
+
+    pub(super) fn set_unfit(&self, is_unfit: bool) {
+        self.is_unfit.store(is_unfit, Ordering::SeqCst);
     }
 
     pub(super) fn set_ready(&self, is_ready: bool) {
@@ -197,7 +271,9 @@ impl Table {
     }
 
     pub(super) fn is_ready(&self) -> bool {
-        self.is_ready.load(Ordering::SeqCst) && self.denial().is_none()
+        self.is_ready.load(Ordering::SeqCst)
+            && !self.is_unfit.load(Ordering::SeqCst)
+            && self.denial().is_none()
     }
 
     pub(super) fn denial(&self) -> Option<String> {
@@ -211,8 +287,8 @@ impl Table {
         *self.denial.lock() = Some((message.to_owned(), Instant::now()));
     }
 
-    pub(super) fn load_problem(&self, number: u32) -> Option<String> {
-        self.slot(number)?.read().loading.clone()
+    pub(super) fn load_problem(&self, id: &ShardId<'_>) -> Option<String> {
+        self.read(id, |slot| slot.loading.clone())
     }
 
     pub(super) fn set_has_left(&self, has_left: bool) {
@@ -246,7 +322,9 @@ impl Table {
     /// Marks the table as no longer updated, and forgets the remote owners.
     pub(super) fn stop(&self) {
         self.is_stopped.store(true, Ordering::SeqCst);
-        self.slots().for_each(|slot| slot.write().remote = None);
+        for stripe in &self.stripes {
+            stripe.write().values_mut().for_each(|slot| slot.remote = None);
+        }
         self.changed.notify_waiters();
     }
 
@@ -259,22 +337,44 @@ impl Table {
         self.changed.notified()
     }
 
-    fn slot(&self, number: u32) -> Option<&RwLock<Slot>> {
-        let page = self.pages.get((number / PAGE_SLOTS) as usize)?;
-        Some(
-            &page.get_or_init(|| (0..PAGE_SLOTS).map(|_| RwLock::default()).collect())
-                [(number % PAGE_SLOTS) as usize],
-        )
+    fn stripe(&self, id: &ShardId<'_>) -> &Stripe {
+        let spread = match id {
+            ShardId::Number(number) => *number,
+            ShardId::Name(name) => hash(name.as_bytes()),
+        };
+        &self.stripes[(spread % STRIPES) as usize]
     }
 
-    fn slots(&self) -> impl Iterator<Item = &RwLock<Slot>> {
-        self.pages.iter().filter_map(OnceLock::get).flatten()
+    fn read<T>(&self, id: &ShardId<'_>, read: impl FnOnce(&Slot) -> Option<T>) -> Option<T> {
+        let stripe = self.stripe(id).read();
+        let slots: &BTreeMap<ShardId<'_>, Slot> = &stripe;
+        read(slots.get(id)?)
     }
 
-    fn change(&self, number: u32, change: impl FnOnce(&mut Slot)) {
-        if let Some(slot) = self.slot(number) {
-            change(&mut slot.write());
-            self.changed.notify_waiters();
+    /// Reads the slot of a shard that this process serves. A hashed shard is found by its name too.
+    fn read_served<T>(
+        &self,
+        id: &ShardId<'_>,
+        read: impl FnOnce(&Slot, &Shard) -> Option<T>,
+    ) -> Option<T> {
+        let read = |slot: &Slot| read(slot, slot.served()?);
+        match id {
+            ShardId::Name(name) if !self.is_named() => {
+                self.read(&ShardId::Number(name.parse().ok()?), read)
+            }
+            _ => self.read(id, read),
         }
+    }
+
+    fn change(&self, id: &ShardId<'_>, change: impl FnOnce(&mut Slot)) {
+        let id = id.to_static();
+        let mut slots = self.stripe(&id).write();
+        let mut slot = slots.remove(&id).unwrap_or_default();
+        change(&mut slot);
+        if !slot.is_empty() {
+            slots.insert(id, slot);
+        }
+        drop(slots);
+        self.changed.notify_waiters();
     }
 }

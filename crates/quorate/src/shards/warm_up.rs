@@ -3,17 +3,20 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
+use quorate_core::PartitionId;
 use tokio::{
     sync::{Notify, watch},
     time::timeout,
 };
 use tokio_util::{sync::CancellationToken, task::task_tracker::TaskTrackerToken};
 
+use super::keys::Keys;
+
 /// A shard that is about to move to this copy. Its owner keeps serving it until this is dropped, for at most the set's
 /// warm-up time. This copy has no epoch yet: read what the shard needs, and catch up after its `Gained`.
 #[derive(Debug)]
 pub struct WarmUp {
-    pub(super) number: u32,
+    pub(super) keys: Keys,
     pub(super) token: TaskTrackerToken,
     /// Turns true at the grant. Closed if the move is cancelled.
     pub(super) granted: watch::Receiver<bool>,
@@ -22,10 +25,26 @@ pub struct WarmUp {
 }
 
 impl WarmUp {
-    /// Returns the shard's number.
+    /// Returns the same as [`Shard::name`](crate::Shard::name).
     #[must_use]
+    pub fn name(&self) -> &str {
+        self.keys.name()
+    }
+
+    /// Returns whether the shard is in a named set.
+    #[must_use]
+    pub fn is_named(&self) -> bool {
+        self.keys.is_named()
+    }
+
+    /// Returns the shard's number.
+    ///
+    /// # Panics
+    /// Panics in a named set, whose shards have no numbers.
+    #[must_use]
+    #[track_caller]
     pub fn number(&self) -> u32 {
-        self.number
+        self.keys.number()
     }
 
     /// Lets the move go ahead, and waits for its outcome. False means that it was cancelled or is stuck: discard what was
@@ -43,7 +62,7 @@ pub struct WarmUps(Arc<Queue>);
 
 #[derive(Debug)]
 struct Queue {
-    unread: Mutex<BTreeMap<u32, WarmUp>>,
+    unread: Mutex<BTreeMap<PartitionId, WarmUp>>,
     changed: Notify,
     stop: CancellationToken,
 }
@@ -69,9 +88,14 @@ impl WarmUps {
         self.0.stop.run_until_cancelled(next).await
     }
 
-    pub(super) fn push(&self, warm_up: WarmUp) {
-        self.0.unread.lock().insert(warm_up.number, warm_up);
+    pub(super) fn push(&self, id: &PartitionId, warm_up: WarmUp) {
+        self.0.unread.lock().insert(id.clone(), warm_up);
         self.0.changed.notify_waiters();
+    }
+
+    /// Forgets a warm-up that has ended. Otherwise a host that reads none would keep one for every name that it ever had.
+    pub(super) fn remove(&self, id: &PartitionId) {
+        self.0.unread.lock().remove(id);
     }
 }
 

@@ -73,7 +73,7 @@ impl<T> ValuesTransaction<T> {
             builder = builder.and(Err(Error::Invalid(format!(
                 "the values {:?} are written through shard {}, so start the transaction on them",
                 values.prefix,
-                shard.number()
+                shard.name()
             ))));
         }
         ValuesTransaction { values: values.clone(), fence, builder }

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use quorate::{Error, ShardEvent, Standby, internal::OwnerMap};
-use quorate_core::{MemberId, fixtures::name};
+use quorate::{Error, ShardEvent, Standby};
 use quorate_testkit::{
     SimCluster,
     internal::{cancelling, simulated, soon},
@@ -14,24 +13,6 @@ use crate::{
     common::{candidate, local, started},
     connect,
 };
-
-#[tokio::test(crate = "simulated")]
-async fn an_owner_map_reconnects() {
-    let mut cluster = SimCluster::serving(1).await;
-    let mut map = OwnerMap::open(&cluster.client(), &name("s"), Some(2)).await.unwrap();
-    cluster.crash(MemberId(1));
-    cluster.restart(MemberId(1)).await.unwrap();
-
-    let client = connect(&cluster);
-    let _shards = client.shards("s", 2).resizable().serve_at("a").await.unwrap();
-    client.shards("s", 4).resize().await.unwrap();
-    let following = async {
-        while map.count() != Some(4) {
-            cancelling("a change", async || map.changed().await).await;
-        }
-    };
-    soon("the new count", following).await;
-}
 
 #[tokio::test(crate = "simulated")]
 async fn followed_values_and_maps_change() {

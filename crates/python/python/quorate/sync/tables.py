@@ -64,6 +64,6 @@ class RouteTable(LiveTable[views.Route]):
     """A live table of routes. See `Client.follow_routes`."""
 
     def of_key(self, key: str | bytes) -> views.Route | None:
-        """The route of a key. None unless the table has exactly one network, and that is a shard set."""
+        """The route of a key, or of a name in a named set. None unless the table has the routes of exactly one shard set."""
         found = self._table.of_key(key)
         return None if found is None else self._read(json.loads(found))

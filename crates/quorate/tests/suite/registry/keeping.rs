@@ -185,7 +185,7 @@ async fn a_resized_set_that_is_created_again_keeps_its_lineage() {
     for (count, shards, lineage) in
         [(4, 4, "3-of-4 1"), (2, 4, "3-of-4 1"), (8, 8, "3-of-8 3-of-4 1"), (5, 5, "3")]
     {
-        connect(&cluster).delete_network(&name("s")).await.unwrap();
+        connect(&cluster).delete_shard_set(&name("s")).await.unwrap();
         let copy = set(count).serve_at("a").await.unwrap();
         until("all are served", async || copy.owned().len() == shards).await;
         assert_eq!(Shard::lineage(&copy.owned()[3]).join(" "), lineage);

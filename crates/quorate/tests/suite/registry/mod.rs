@@ -2,9 +2,11 @@
 
 mod background;
 mod keeping;
+mod named_sets;
 mod outages;
 mod periodic_saves;
 mod policies;
+mod replaced_sets;
 mod scenarios;
 mod shards;
 mod shared_failures;

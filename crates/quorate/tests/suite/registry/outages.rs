@@ -101,7 +101,7 @@ async fn an_owner_does_not_resume_what_was_deleted_while_it_was_suspended() {
     begin_outage(&mut cluster).await;
     program.isolate();
     end_outage(&mut cluster).await;
-    connect(&cluster).delete_network(&name("s")).await.unwrap();
+    connect(&cluster).delete_shard_set(&name("s")).force().await.unwrap();
     program.heal();
     let router = shards.router();
     let (route, _) = tokio::join!(router.route("k"), soon("the loss", shards.lost()));

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::{FutureExt as _, future::join_all};
 use quorate::{
     Error, Route, ShardEvent, Shards,
-    store::{KeyRange, Kind, MemberId, Name, Reason, Record},
+    store::{KeyRange, Kind, MemberId, Reason, Record},
 };
 use quorate_testkit::{
     SimCluster,
@@ -18,10 +18,6 @@ use crate::{
     common::{end_waiting_session, even, event, gained, local, serve},
     connect,
 };
-
-fn carts() -> Name {
-    Name::new("carts").unwrap()
-}
 
 #[tokio::test(crate = "simulated")]
 #[ignore = "slow"]
@@ -91,10 +87,6 @@ async fn all_routers_agree_on_the_owner_of_every_key() {
             })
             .await;
         }
-    }
-    for (id, partition) in connect(&cluster).list_partitions(Some(&carts())).await.unwrap().value {
-        let process = partition.value.processes[0].id.to_string();
-        assert_eq!(format!("carts/{}", process[6..].parse::<u32>().unwrap()), id.to_string());
     }
 }
 
@@ -240,20 +232,6 @@ async fn a_copy_that_waits_for_its_address_replaces_a_session_that_has_ended() {
     };
     let (shards, ()) = tokio::join!(serve(&restarted, 2, 0), outage);
     even(&[shards], 2).await;
-}
-
-#[tokio::test(crate = "simulated")]
-async fn a_copy_loses_a_deleted_set_and_does_not_serve_its_replacement_with_another_count() {
-    let cluster = SimCluster::serving(3).await;
-    let client = connect(&cluster);
-    let mut old = serve(&client, 1, 0).await;
-    gained(&mut old).await;
-    client.delete_network(&carts()).await.unwrap();
-    assert!(matches!(event(&mut old).await, ShardEvent::Lost(_)));
-    until("it is released", async || client.list_partitions(None).await.unwrap().value.is_empty())
-        .await;
-    even(&[serve(&connect(&cluster), 4, 1).await], 4).await;
-    assert!(old.owned().is_empty() && old.router().try_route("k").is_none());
 }
 
 #[tokio::test(crate = "simulated")]

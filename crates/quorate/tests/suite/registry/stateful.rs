@@ -85,7 +85,7 @@ async fn a_forced_stop_and_a_lost_ownership_report_what_they_lose() {
     assert!(held.unwrap_err().to_string().contains("saved while a request still held it"));
 
     let deleted = start("deleted", true).await;
-    connect(&cluster).delete_network(&"deleted".parse().unwrap()).await.unwrap();
+    connect(&cluster).delete_shard_set(&"deleted".parse().unwrap()).force().await.unwrap();
     assert!(
         matches!(soon("the loss", deleted.lost()).await, Error::StateLost { shards, .. } if shards == [0])
     );
