@@ -24,7 +24,7 @@ use crate::{
     internal::define_network,
     registry::{
         policy::PolicyCommand,
-        set::SetCommand,
+        set::{SetCommand, ShardSet, ShardSetOptions, workers::WorkerOptions},
         standbys::ReplicaStep,
         status::{Abilities, Report},
     },
@@ -104,6 +104,32 @@ pub fn register_worker(state: &mut State, worker: &str) -> Owner {
     };
     accept(state, &Command::RegisterWorker(command));
     owner
+}
+
+/// Registers the worker `SET.IDENTITY` of an existing set, with a session of its own.
+pub fn register_member(
+    state: &mut State,
+    set: &str,
+    identity: &str,
+    capacity: Option<u32>,
+) -> Owner {
+    let set = ShardSet::find(state, &name(set)).expect("the set exists");
+    let session = open_session(state, identity);
+    let identity = Some(identity.to_owned());
+    let options = WorkerOptions { identity, capacity, zone: None, is_resizable: true };
+    let command =
+        set.registration("127.0.0.1:1", &options, session).expect("the options are valid");
+    let owner = Owner { worker: command.name.clone(), session };
+    accept(state, &Command::RegisterWorker(command));
+    owner
+}
+
+/// Creates a named set with the partitions `t0`, `t1`, and so on.
+pub fn create_named_set(state: &mut State, set: &str, partitions: u32) {
+    let options = ShardSetOptions::default();
+    accept(state, &Command::Set(SetCommand::Create { name: name(set), count: None, options }));
+    let add = (0..partitions).map(|number| format!("t{number}")).collect();
+    accept(state, &Command::Set(SetCommand::Change { name: name(set), add, remove: Vec::new() }));
 }
 
 /// A network of processes `p0`, `p1`, ..., each connected to the next and each in a partition of its own.

@@ -113,7 +113,7 @@ fn rules() {
     let workers: Vec<_> = (0..WORKERS).map(|at| worker(at, 40_000)).collect();
     let homeless = |at| PartitionSpec { worker: None, ..partition(at, 0) };
     let zone = BTreeMap::from([("zone".to_owned(), "z1".to_owned())]);
-    let labeled = |at| PartitionSpec { requires: zone.clone(), ..homeless(at) };
+    let labeled = |at| PartitionSpec { requires: zone.clone().into(), ..homeless(at) };
     let grouped = |at| PartitionSpec {
         apart: BTreeSet::from([name(&format!("g{}", at / 10))]),
         ..homeless(at)

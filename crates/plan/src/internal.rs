@@ -14,13 +14,13 @@ pub use crate::cluster::{
     holds::{Cause, Held, Holds, MassLoss},
     moves::{
         gate::{Blocked, Gate},
-        lag::Lag,
         operations::{Operation, Step, may_have_operations, operations},
     },
     placement::{
         links::is_outage,
         place::grant_within,
         rank::successors,
+        standby_ledger::StandbyLedger,
         standbys::{StandbyPlan, place_standbys},
     },
     view::fleet_views::FleetViews,

@@ -30,9 +30,10 @@ pub(super) fn since(state: &State, seen: Revision) -> Option<impl Iterator<Item 
     })
 }
 
-/// Returns whether a key may be that of a network's options.
+/// Returns whether a key may hold the options of a set or network.
 pub(super) fn is_options(key: &Key) -> bool {
-    key.kind == Kind::Entry
-        && key.bytes.starts_with(NETWORKS.as_bytes())
-        && key.bytes.ends_with(b"/options")
+    key.kind == Kind::Set
+        || key.kind == Kind::Entry
+            && key.bytes.starts_with(NETWORKS.as_bytes())
+            && key.bytes.ends_with(b"/options")
 }

@@ -1,7 +1,7 @@
 //! A planner's view of the cluster, kept up to date from the history. Pure.
 //!
-//! Cheap changes are applied in every reconcile pass, so that the view outlives the history. A changed network and a
-//! rebuild wait for the next plan, which runs on another thread than consensus.
+//! Cheap changes are applied in every reconcile pass, so that the view outlives the history. A changed set or network, very many
+//! changes, and a rebuild wait for the next plan, which runs on another thread than consensus.
 
 use quorate_core::{Key, Kind, Revision, State};
 use quorate_plan::{
@@ -11,6 +11,9 @@ use quorate_plan::{
 use quorate_platform::log;
 
 use super::changes;
+
+/// More changes than this are not cheap.
+const CHEAP_CHANGES_MAX: usize = 50_000;
 
 /// Input for planning that can be updated incrementally.
 pub(super) trait View: Sized {
@@ -43,8 +46,9 @@ impl<V: View> Followed<V> {
         }
         let Some((mut view, seen)) = self.known.take() else { return };
         let Some(changed) = changed_keys(state, seen) else { return };
-        self.is_deferred =
-            changed.iter().any(|key| matches!(key.kind, Kind::Network | Kind::Connection));
+        let is_structure =
+            |key: &&Key| matches!(key.kind, Kind::Set | Kind::Network | Kind::Connection);
+        self.is_deferred = changed.len() > CHEAP_CHANGES_MAX || changed.iter().any(is_structure);
         self.known = match self.is_deferred {
             true => Some((view, seen)),
             false => view.update(state, &changed).then(|| (view, state.revision())),

@@ -29,6 +29,8 @@ mod partitioner;
 mod runner;
 pub mod scaler;
 mod scheduler;
+#[cfg(test)]
+mod sets;
 mod timeline;
 
 use std::sync::Arc;

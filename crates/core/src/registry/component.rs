@@ -101,6 +101,9 @@ pub fn components<'a>(
 /// Stands for a label in an obstacle: required spread needs a zone without the partition whose id follows.
 pub(crate) const ZONE_WITHOUT_LABEL: &str = "quorate.zone-without=";
 
+/// The prefix of the label that stands for membership in a set, in placement and its obstacles. No worker registers with it.
+pub const MEMBER_LABEL: &str = "quorate.member-of:";
+
 /// Describes a label for messages: "label zone=a", or "component score".
 pub(crate) fn label_text(label: &str) -> String {
     if let Some(permission) = permission_text(label) {
@@ -108,6 +111,9 @@ pub(crate) fn label_text(label: &str) -> String {
     }
     if let Some(other) = label.strip_prefix(ZONE_WITHOUT_LABEL) {
         return format!("a zone without {other}, of the same anti-affinity group");
+    }
+    if let Some(set) = label.strip_prefix(MEMBER_LABEL).and_then(|rest| rest.split('=').next()) {
+        return format!("membership in the shard set {set}");
     }
     if let Some(network) = crate::registry::labels::network_of(label) {
         return format!("network {network} among those that it serves");

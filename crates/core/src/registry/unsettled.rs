@@ -1,7 +1,9 @@
 //! The index of unsettled records, and the lookups of a worker's partitions, which replace scans of all partitions.
 //!
 //! A partition is settled while it is assigned and has no target. A connection status is settled unless it has failed,
-//! or is broken and to be retried. Invariant: the index is derived from the records and updated with every change.
+//! or is broken and to be retried. A partition's status is settled while it is served without an error.
+//!
+//! Invariant: the index is derived from the records and updated with every change.
 
 use std::borrow::Cow;
 
@@ -13,6 +15,7 @@ use crate::{
         name::Name,
     },
     connections::connection::ConnectionState,
+    registry::status::OwnerState,
     store::{
         key_map::KeyMap,
         kind::RecordValue,
@@ -39,8 +42,8 @@ impl Unsettled {
     }
 }
 
-/// Returns the partitions that are unowned, moving or deleted, or the connection statuses that have failed or
-/// are to be retried, in key order.
+/// Returns the partitions that are unowned, moving or deleted, or the unsettled statuses of partitions or
+/// connections, in key order.
 pub fn unsettled<T: RecordValue>(state: &State) -> impl Iterator<Item = Found<'_, T>> {
     let keys = state.in_use.unsettled.0.iter_from(&Key { kind: T::KIND, bytes: Bytes::new() });
     keys.take_while(|(key, ())| key.kind == T::KIND).filter_map(|(key, ())| find(state, key))
@@ -73,6 +76,7 @@ fn find<'a, T: RecordValue>(state: &'a State, key: &'a Key) -> Option<Found<'a, 
 fn is_unsettled(record: &Record) -> bool {
     match record {
         Record::Partition(it) => it.state != PartitionState::Assigned || it.target.is_some(),
+        Record::PartitionStatus(it) => it.state != OwnerState::Serving || !it.error.is_empty(),
         Record::ConnectionStatus(it) => {
             matches!(it.state, ConnectionState::Broken | ConnectionState::Failed)
                 && !it.awaits_link()

@@ -2,7 +2,7 @@
 //!
 //! Invariants: label cardinality is bounded. Networks and pools beyond the first by name are summed
 //! under one label, resources beyond the first are omitted, and the omitted ones are counted.
-//! Values that need a scan of all partitions are recomputed only if the state has changed, and at
+//! The partitions of sets are counted from indexes. Values that need a scan of the networks' partitions or of loads are recomputed only if the state has changed, and at
 //! most once per [`FRESH_FOR`].
 
 use std::{
@@ -20,8 +20,13 @@ use quorate_control::{
     coordinator::Coordinator,
 };
 use quorate_core::{
-    Connection, ConnectionState, ConnectionStatus, Link, LinkState, Name, Network, OwnerState,
-    Partition, PartitionState, PartitionStatus, Resources, Revision, State, Worker, WorkerState,
+    Connection, ConnectionState, ConnectionStatus, Link, LinkState, Load, LoadId, Name, Network,
+    OwnerState, Partition, PartitionState, PartitionStatus, Resources, Revision, State, Worker,
+    WorkerState,
+    internal::{
+        shard_set::{self, SHARDS, ShardSet, former::in_shards},
+        unsettled,
+    },
 };
 use quorate_replica::{
     config::Metrics as Limits,
@@ -40,6 +45,7 @@ use crate::observed::observed;
 
 /// The label of aggregated series. It is not a valid name, so it cannot collide with one.
 pub(super) const OTHERS: &str = "(others)";
+const PPM: u64 = 1_000_000;
 const FRESH_FOR: Duration = Duration::from_secs(1);
 const TERM: (&str, &str) = ("quorate_term", "Raft term.");
 
@@ -247,27 +253,38 @@ struct PerNetwork {
 impl Totals {
     fn of(state: &State, limits: &Limits) -> Self {
         let mut tally = Self { pools: Pools::of(state, limits), ..Self::default() };
-        for (name, _) in state.all::<Network>() {
+        for name in shard_set::names(state) {
             if tally.networks.len() < limits.networks_max {
                 tally.networks.insert(name.to_string(), PerNetwork::default());
             } else {
                 tally.networks_left_out += 1;
             }
         }
-        tally.partitions(state);
+
+        let sets: BTreeSet<Name> = ShardSet::all(state).into_iter().map(|set| set.name).collect();
+        for (name, _) in state.all::<Network>().filter(|(name, _)| !sets.contains(name)) {
+            tally.partitions_of_network(state, &name);
+        }
+        tally.partitions_of_sets(state, &sets);
+        tally.unsettled_partitions(state);
         tally.connections(state);
         tally.workers(state);
         tally.choose_resources(limits.resources_max);
         tally
     }
 
-    fn partitions(&mut self, state: &State) {
-        for (id, partition) in state.all::<Partition>() {
-            let network = self.network(id.network.as_str());
-            network.partitions += 1;
-            *network.states.entry(partition.state).or_default() += 1;
-            *network.statuses.entry(OwnerState::Serving).or_default() +=
-                u64::from(partition.owner.is_some());
+    /// Counts partitions as if all were assigned and served. `unsettled_partitions` corrects that.
+    fn count_as_served(&mut self, name: &Name, count: u64) {
+        let network = self.network(name.as_str());
+        network.partitions += count;
+        *network.states.entry(PartitionState::Assigned).or_default() += count;
+        *network.statuses.entry(OwnerState::Serving).or_default() += count;
+    }
+
+    fn partitions_of_network(&mut self, state: &State, name: &Name) {
+        self.count_as_served(name, state.partitions_in(name).into());
+        for (id, partition) in state.all_in::<Partition>(name) {
+            let network = self.network(name.as_str());
             network.load_ppm_sum += partition.load_ppm;
             network.load_ppm_max = network.load_ppm_max.max(partition.load_ppm);
             if let Some((load_ppm, usage)) = observed(state, &id, partition) {
@@ -276,8 +293,53 @@ impl Totals {
             }
             self.demand.add(&partition.demand, 1);
         }
-        let statuses = state.all::<PartitionStatus>();
-        for (id, status) in statuses.filter(|(_, it)| it.state != OwnerState::Serving) {
+    }
+
+    /// Each partition of a set needs one shard, whichever way the set is stored.
+    fn partitions_of_sets(&mut self, state: &State, sets: &BTreeSet<Name>) {
+        let mut needed = 0;
+        for name in sets {
+            let count = u64::from(state.partitions_in(name));
+            let Some(share_ppm) = PPM.checked_div(count) else { continue };
+            self.count_as_served(name, count);
+            let network = self.network(name.as_str());
+            network.load_ppm_sum += share_ppm * count;
+            network.load_ppm_max = network.load_ppm_max.max(share_ppm);
+            needed += count;
+        }
+
+        let mut used_ppm = 0_u64;
+        for (id, load) in state.all::<Load>() {
+            if let LoadId::Partition(id) = id
+                && sets.contains(&id.network)
+            {
+                self.network(id.network.as_str()).observed.push(load.load_ppm);
+                used_ppm = used_ppm.saturating_add(load.load_ppm);
+            }
+        }
+
+        let shards = Name::new(SHARDS).expect("the constant is a valid name");
+        self.demand.add(&Resources::from_iter([(shards.clone(), needed)]), 1);
+        self.observed.add(&Resources::from_iter([(shards, used_ppm.div_ceil(PPM))]), 1);
+    }
+
+    fn unsettled_partitions(&mut self, state: &State) {
+        for (key, _, partition) in unsettled::<Partition>(state) {
+            let Some(id) = key.as_partition() else { continue };
+            if partition.state == PartitionState::Deleted {
+                self.count_as_served(&id.network, 1);
+            }
+            let network = self.network(id.network.as_str());
+            network.states.entry(PartitionState::Assigned).and_modify(|count| *count -= 1);
+            *network.states.entry(partition.state).or_default() += 1;
+            if partition.owner.is_none() {
+                network.statuses.entry(OwnerState::Serving).and_modify(|count| *count -= 1);
+            }
+        }
+
+        let statuses = unsettled::<PartitionStatus>(state);
+        for (key, _, status) in statuses.filter(|(.., it)| it.state != OwnerState::Serving) {
+            let Some(id) = key.id::<PartitionStatus>() else { continue };
             let counts = &mut self.network(id.network.as_str()).statuses;
             *counts.entry(status.state).or_default() += 1;
             if status.state == OwnerState::Loading {
@@ -304,7 +366,13 @@ impl Totals {
         for (_, worker) in state.all::<Worker>() {
             *self.workers.entry(worker.state).or_default() += 1;
             // A worker that is down contributes no capacity.
-            if worker.state != WorkerState::Down {
+            if worker.state == WorkerState::Down {
+                continue;
+            }
+            if shard_set::set_of(worker).is_some() {
+                let amounts = worker.capacity.iter().map(|(name, amount)| in_shards(name, amount));
+                self.capacity.add(&amounts.collect(), 1);
+            } else {
                 self.capacity.add(&worker.capacity, 1);
             }
         }

@@ -4,9 +4,14 @@ use std::{collections::BTreeMap, time::Duration};
 
 use prometheus::proto::MetricFamily;
 use quorate_core::{
-    ApplyNetwork, ClusterId, Command, Grant, Identity, NetworkSpec, Owner, PartitionId,
+    ApplyNetwork, ClusterId, Command, Grant, Identity, Level, NetworkSpec, Owner, PartitionId,
     PartitionPolicy, Pool, Process, ProcessEdge, RegisterWorker, Resources, RestoreEpoch,
-    SessionId, Stamp, State, apply, fixtures::name,
+    SessionId, SetCommand, Stamp, State, apply,
+    fixtures::{accept, create_named_set, name, partition, register_member},
+    internal::{
+        shard_set::{self, ShardSet},
+        watch::visited,
+    },
 };
 use tonic::Code;
 
@@ -279,4 +284,62 @@ fn several_coordinators_in_a_process_count_apart() {
     let (one, other) = (Metrics::new(), Metrics::new());
     one.streams.watchers.inc();
     assert_eq!(other.streams.watchers.get(), 0);
+}
+
+#[test]
+fn a_set_is_counted_in_shards_in_either_form() {
+    let mut state = state();
+    accept(&mut state, &Command::RaiseLevel { to: Level::SERVED_MIN });
+    let set = ShardSet::new("carts", 4).unwrap();
+    let create = shard_set::create(&state, &set, &Default::default());
+    accept(&mut state, &create);
+    let owner = register_member(&mut state, "carts", "a", Some(10));
+    let grants = vec![Grant { partition: PartitionId::new(name("carts"), 0), owner }];
+    accept(&mut state, &Command::AssignPartitions { grants });
+
+    let text = render(&tally_families(&state));
+    assert_has(
+        &text,
+        &[
+            "quorate_partitions{network=\"carts\",state=\"assigned\"} 1",
+            "quorate_partitions{network=\"carts\",state=\"unassigned\"} 3",
+            "quorate_partition_status{network=\"carts\",status=\"serving\"} 1",
+            "quorate_resource_usage{resource=\"shards\"} 4",
+            "quorate_resource_capacity{resource=\"shards\"} 10",
+        ],
+    );
+    assert!(!text.contains("cpu_millis"));
+
+    accept(&mut state, &Command::RaiseLevel { to: Level::NEWEST });
+    accept(&mut state, &Command::Set(SetCommand::Convert(name("carts"))));
+    assert_eq!(render(&tally_families(&state)), text);
+}
+
+#[test]
+fn a_scrape_reads_no_served_partition_of_a_set() {
+    let cost = |partitions: u32| {
+        let mut state = state();
+        accept(&mut state, &Command::RaiseLevel { to: Level::NEWEST });
+        create_named_set(&mut state, "s", partitions);
+        let owner = register_member(&mut state, "s", "a", None);
+        let grant =
+            |number| Grant { partition: partition(&format!("s/t{number}")), owner: owner.clone() };
+        accept(
+            &mut state,
+            &Command::AssignPartitions { grants: (0..partitions).map(grant).collect() },
+        );
+        let remove = vec!["t0".to_owned()];
+        accept(
+            &mut state,
+            &Command::Set(SetCommand::Change { name: name("s"), add: Vec::new(), remove }),
+        );
+
+        let before = visited();
+        let text = render(&tally_families(&state));
+        let assigned =
+            format!("quorate_partitions{{network=\"s\",state=\"assigned\"}} {}", partitions - 1);
+        assert_has(&text, &[&assigned, "quorate_partitions{network=\"s\",state=\"deleted\"} 1"]);
+        visited() - before
+    };
+    assert_eq!(cost(1_000), cost(10));
 }

@@ -88,7 +88,8 @@ impl Ledger {
 
     /// Skips the changes after `since`, none of which can move a partition, so that the ledger outlives the history.
     pub(super) fn skip(&mut self, state: &State, since: Revision) {
-        let affects_view = |kind| matches!(kind, Kind::Network | Kind::Role | Kind::Account);
+        let affects_view =
+            |kind| matches!(kind, Kind::Set | Kind::Network | Kind::Role | Kind::Account);
         let changes = changes::since(state, since).filter(|_| self.seen == since);
         if changes.is_some_and(|mut all| !all.any(|it| affects_view(it.key.kind))) {
             self.seen = state.revision();

@@ -9,7 +9,7 @@
 //! for [`CALM_TIMES`] times `split_cooldown_ms`, but never to fewer partitions than the network's
 //! author asked for. `merge_load_ppm_below` merges any two that each have less load than that. The
 //! thresholds have hysteresis: the same load never both splits and merges. A network whose
-//! definition or partitions changed within `split_cooldown_ms` is skipped.
+//! definition or partitions changed within `split_cooldown_ms` is skipped, and so is a shard set.
 
 mod sizes;
 #[cfg(test)]
@@ -20,7 +20,9 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use quorate_core::{DescribedPartitions, Key, Name, PartitionId, Settings, State};
+use quorate_core::{
+    DescribedPartitions, Key, Name, PartitionId, Settings, State, internal::shard_set::ShardSet,
+};
 use quorate_plan::Strategies;
 use quorate_platform::log;
 
@@ -78,7 +80,10 @@ impl Controller for Partitioner {
     }
 
     fn plan(&mut self, state: &State, strategies: &Strategies, now: Now) -> Plan {
-        let networks = sizes(state, |name| !in_cooldown(state, &self.timeline, name, now.unix_ms));
+        let networks = sizes(state, |name| {
+            ShardSet::get(state, name).is_none()
+                && !in_cooldown(state, &self.timeline, name, now.unix_ms)
+        });
         let settings = state.settings();
         let splits = self.splits(state, &networks);
         let merges = networks

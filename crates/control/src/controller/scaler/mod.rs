@@ -22,7 +22,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use quorate_core::{Name, Network, Settings, State};
+use quorate_core::{Name, Network, Settings, State, internal::shard_set::ShardSet};
 use quorate_plan::{ScaleHistory, Strategies};
 use quorate_platform::log;
 
@@ -61,6 +61,9 @@ impl Controller for Scaler {
         let mut acts = Vec::new();
         let mut resharders = std::mem::take(&mut self.resharders);
         for (name, Network { spec, .. }) in state.all::<Network>() {
+            if ShardSet::get(state, &name).is_some() {
+                continue;
+            }
             let mut resharder = resharders.remove(&name).unwrap_or_default();
             let pass = Pass { state, name: &name, spec, room: &room, now_ms: now.elapsed_ms };
             let reshard = resharder.plan(&pass).unwrap_or_else(|error| {

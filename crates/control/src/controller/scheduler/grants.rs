@@ -28,6 +28,8 @@ pub(super) struct Ledger {
     seen: Revision,
     /// The partitions without an owner.
     waiting: BTreeMap<PartitionId, Wish>,
+    /// The partitions that were removed and added again, and still have their former owners. Those need not be avoided.
+    returning: BTreeSet<PartitionId>,
     /// The workers that accept partitions.
     active: BTreeMap<Name, SessionId>,
     /// Their sessions whose keep-alives are overdue. These get nothing: their workers are probably dead or cut off, and a grant
@@ -63,6 +65,7 @@ impl Ledger {
         let mut ledger = Self {
             seen: state.revision(),
             waiting: BTreeMap::new(),
+            returning: BTreeSet::new(),
             active: BTreeMap::new(),
             overdue: BTreeSet::new(),
             drained: BTreeSet::new(),
@@ -75,6 +78,8 @@ impl Ledger {
                 ledger.add(key, None, Some(&record.value));
             }
         }
+        let removed = policy::active(state).filter(|(_, facts)| facts.must_release);
+        ledger.returning = removed.map(|(id, _)| id.clone()).collect();
         ledger
     }
 
@@ -239,11 +244,17 @@ impl Ledger {
         if let Some(owner) = owner(after) {
             *self.owned.entry(owner).or_default() += 1;
         }
+
+        let is_new = self.returning.remove(&id)
+            || before.is_some_and(|partition| partition.state == PartitionState::Deleted);
+        if is_new && after.is_some_and(|partition| partition.state == PartitionState::Releasing) {
+            self.returning.insert(id.clone());
+        }
         match after.filter(|partition| partition.state == PartitionState::Unassigned) {
             None => _ = self.waiting.remove(&id),
             Some(partition) => {
                 let known = self.waiting.remove(&id).and_then(|wish| wish.avoid);
-                let asked = before.filter(|it| it.state == PartitionState::Releasing);
+                let asked = before.filter(|it| it.state == PartitionState::Releasing && !is_new);
                 // A worker that has released it in order to stop may well get it back.
                 let avoid = owner(asked).filter(|it| self.active.contains_key(it)).or(known);
                 self.waiting.insert(id, Wish { target: partition.target.clone(), avoid });

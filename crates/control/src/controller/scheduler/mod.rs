@@ -41,7 +41,7 @@ mod tests;
 use std::time::Duration;
 
 use quorate_core::{
-    Command, Kind, Revision, SessionId, Settings, State,
+    Command, Kind, PartitionStatus, Replicas, Revision, SessionId, Settings, State,
     internal::{
         policy::{self, PolicyCommand, Purpose},
         replicas::ReplicaStep,
@@ -196,21 +196,21 @@ impl Scheduler {
 
         let mut has_changed = before.is_some_and(|it| it.1 != digest);
         for key in changes.map(|it| it.key) {
-            if changes::is_options(key) {
+            let partition = key.as_partition();
+            let status = || key.id::<PartitionStatus>();
+            if let Some(id) = partition.or_else(status).or_else(|| key.id::<Replicas>()) {
+                self.standbys.ledger.note(id);
+            } else if changes::is_options(key) {
                 self.standbys.forget_options();
-                has_changed = true;
-            }
-            has_changed |= matches!(
+            } else if matches!(
                 key.kind,
-                Kind::Worker
-                    | Kind::Partition
-                    | Kind::PartitionStatus
-                    | Kind::Replicas
-                    | Kind::Link
-                    | Kind::Setting
-                    | Kind::Role
-                    | Kind::Account
-            );
+                Kind::Worker | Kind::Link | Kind::Setting | Kind::Role | Kind::Account
+            ) {
+                self.standbys.ledger.forget();
+            } else {
+                continue;
+            }
+            has_changed = true;
         }
         has_changed
     }

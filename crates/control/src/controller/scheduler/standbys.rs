@@ -1,20 +1,21 @@
-//! Proposes the changes of standbys. A plan reads all replicated partitions, so plans are spaced by their number.
+//! Proposes the changes of standbys. A plan may read all replicated partitions, so plans are spaced by how many it has read.
 
 use std::collections::BTreeMap;
 
 use quorate_core::{
-    Command, Key, Name, Network, PartitionId, Replicas, State,
+    Command, Key, Name, PartitionId, Replicas, State,
     dataflow::definition::OwnershipOptions,
     internal::{
         policy::{PolicyCommand, ownership_options},
         replicas::ReplicaStep,
+        shard_set,
         timing::{PLAN_MS, TICK_MS},
     },
     registry::plan::Basis,
 };
 use quorate_plan::{
     cluster::ClusterView,
-    internal::{Lag, place_standbys},
+    internal::{StandbyLedger, place_standbys},
 };
 
 use super::{Action, Now, act, batches};
@@ -26,9 +27,11 @@ const PARTITIONS_PER_MS: u64 = 25;
 /// Times are on the leader's monotonic clock.
 #[derive(Debug, Default)]
 pub(super) struct Standbys {
-    /// The networks that ask for standbys. `None` after options have changed.
+    /// The sets and networks that ask for standbys. `None` after options have changed.
     networks: Option<BTreeMap<Name, OwnershipOptions>>,
-    lag: Lag,
+    /// Whether no other is known to have standbys left.
+    is_cleared: bool,
+    pub(super) ledger: StandbyLedger,
     /// When the next plan may find something to do.
     due_ms: Option<u64>,
     rests_until_ms: u64,
@@ -37,6 +40,8 @@ pub(super) struct Standbys {
 impl Standbys {
     pub(super) fn forget_options(&mut self) {
         self.networks = None;
+        self.is_cleared = false;
+        self.ledger.forget();
     }
 
     /// Asks for a plan, since something has changed.
@@ -67,23 +72,27 @@ impl Standbys {
         }
         self.due_ms = None;
         let networks = &*self.networks.get_or_insert_with(|| {
-            let names = state.all::<Network>().map(|(name, _)| name);
+            let names = shard_set::names(state).into_iter();
             let all = names.map(|name| (name.clone(), ownership_options(state, &name)));
             all.filter(|(_, options)| options.standbys > 0).collect()
         });
         let is_unwanted = |(id, it): &(PartitionId, &Replicas)| {
             !(networks.contains_key(&id.network) || it.standbys.is_empty() && it.error.is_empty())
         };
-        let unwanted = state.all::<Replicas>().filter(is_unwanted);
-        let mut steps: Vec<_> = unwanted.map(|(id, _)| (id, ReplicaStep::Clear)).collect();
+        let mut steps = Vec::new();
+        if !self.is_cleared {
+            let unwanted = state.all::<Replicas>().filter(is_unwanted);
+            steps.extend(unwanted.map(|(id, _)| (id, ReplicaStep::Clear)));
+            self.is_cleared = steps.is_empty();
+        }
         let mut acts = Vec::new();
 
         if !networks.is_empty()
             && let Some(view) = view.current(state)
         {
             let now_ms = now.unix_ms.max(state.time_ms());
-            let plan = place_standbys(view, state, networks, &mut self.lag, now_ms);
-            let pause_ms = PLAN_MS + view.partitions().len() as u64 / PARTITIONS_PER_MS;
+            let plan = place_standbys(view, state, networks, &mut self.ledger, now_ms);
+            let pause_ms = PLAN_MS + plan.read as u64 / PARTITIONS_PER_MS;
             self.rests_until_ms = now.elapsed_ms + pause_ms;
             self.due_ms = plan.next_ms.map(|at_ms| now.elapsed_ms + at_ms.saturating_sub(now_ms));
             steps.extend(plan.steps);

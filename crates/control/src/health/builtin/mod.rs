@@ -18,12 +18,12 @@
 //! | `token_expiring` | a [token](docs/operations/security.md#rotating-a-token) expires within 14 days, or has expired in the last day |
 //! | `worker_down` | a lost worker has not returned, and no new worker of its service has replaced it |
 //! | `worker_load`, `worker_partitions` | a worker exceeds the threshold for load or for partitions |
-//! | `partition_unowned` | a partition [has had no owner](docs/operations/runbooks.md#partitions-are-unassigned) for too long |
+//! | `partition_unowned` | a partition [has had no owner](docs/operations/runbooks.md#partitions-are-unassigned) for too long. More than 4,096 of one set raise one alert, about the set |
 //! | `partition_crash_loop` | a partition's [owners keep dying](docs/concepts/ownership.md#crash-loops) |
-//! | `partition_failed` | owners [cannot load, serve or save](docs/concepts/ownership.md#loading-serving-failed) partitions of a network, or their tasks fail |
+//! | `partition_failed` | owners [cannot load, serve or save](docs/concepts/ownership.md#loading-serving-failed) partitions of a set or network, or their tasks fail |
 //! | `worker_cannot_load` | a worker's [loads or tasks fail](docs/concepts/ownership.md#loading-serving-failed) while those of others succeed |
 //! | `state_lost` | an owner died or gave up with [unsaved state](docs/operations/runbooks.md#state-was-lost) in the last ten minutes |
-//! | `standby_missing` | partitions of a network have too few ready [standbys](docs/guides/standbys.md#operating) |
+//! | `standby_missing` | partitions of a set or network have too few ready [standbys](docs/guides/standbys.md#operating) |
 //! | `moves_stalled` | failed moves have [closed the gate](docs/operations/balancing.md#the-gate), or a move has waited five minutes for another, for room or for a standby |
 //! | `partition_not_run` | a partition's owner [cannot run it](docs/concepts/ownership.md#workers-that-serve-some-networks) |
 //! | `worker_mass_loss` | [most of a large fleet](docs/concepts/ownership.md#mass-loss) has expired |
@@ -36,7 +36,7 @@
 //! | `deployment_stalled` | a [pending change](docs/dataflow/messages.md#changing-a-running-network) makes no progress, or was rejected when it was due |
 //! | `link_failing` | a worker's [links](docs/concepts/connections.md#alerts) stay down or keep breaking, or messages wait for a process that runs nowhere |
 //! | `link_unknown` | neither end [reports](docs/concepts/connections.md#alerts) on a link that carries connections |
-//! | `partition_releasing` | a worker does not give up a partition |
+//! | `partition_releasing` | a worker does not give up a partition. More than 4,096 of one set raise one alert, about the set |
 //! | `dead_letters_growing` | a message failed in the last minute |
 //! | `input_skipped` | a source had to skip input |
 //! | `output_dropped` | a program writes something that is almost a reply |
@@ -108,7 +108,7 @@ pub(super) fn all(data_dir: &Path) -> Vec<Arc<dyn HealthCheck>> {
         Arc::new(OfState::new("partition_not_run", ownership::not_run)),
         Arc::new(OfState::new("partition_failed", status::partitions)),
         Arc::new(OfState::new("worker_cannot_load", status::workers)),
-        Arc::new(OfState::new("standby_missing", standby::missing)),
+        Arc::new(standby::StandbyMissing::default()),
         Arc::new(OfState::new("token_expiring", token::expiring)),
         Arc::new(machine::DiskError),
         Arc::new(OfState::new("moves_stalled", moves::stalled)),

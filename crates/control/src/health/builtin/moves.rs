@@ -4,7 +4,7 @@ use quorate_core::{
     PartitionId, Severity, State,
     internal::{
         policy::{PartitionFacts, active, ownership_options},
-        status,
+        shell_word, status,
         timing::WAIT_MS_MAX,
     },
 };
@@ -45,7 +45,8 @@ pub(super) fn stalled(context: &HealthContext, _: &mut Ages) -> Findings {
 }
 
 fn closed(state: &State, ids: &[&PartitionId]) -> String {
-    let named = ids.iter().take(NAMED_MAX).map(ToString::to_string).collect::<Vec<_>>().join(" ");
+    let words = ids.iter().take(NAMED_MAX).map(|id| shell_word(&id.to_string()));
+    let named = words.collect::<Vec<_>>().join(" ");
     let more = match ids.len().saturating_sub(NAMED_MAX) {
         0 => String::new(),
         count => format!(" and {count} more"),
@@ -71,7 +72,8 @@ fn overdue(state: &State, operation: Operation, now_ms: u64) -> Option<(Partitio
             });
             let message = format!(
                 "moves wait for {id}, which is not served five minutes after its own began; \
-                 {remedy}, or continue without it by `quorate partition resume {id}`"
+                 {remedy}, or continue without it by `quorate partition resume {}`",
+                shell_word(&id.to_string())
             );
             Some((id, message))
         }
@@ -90,7 +92,8 @@ fn overdue(state: &State, operation: Operation, now_ms: u64) -> Option<(Partitio
             let who = target.map_or("a standby".to_owned(), |it| format!("worker {it}"));
             let message = format!(
                 "{id} has waited five minutes for {who} to catch up; repair or add a worker, or move it without \
-                 a ready standby with `quorate partition resume {id}`"
+                 a ready standby with `quorate partition resume {}`",
+                shell_word(&id.to_string())
             );
             Some((id, message))
         }

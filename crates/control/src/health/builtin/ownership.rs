@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 
 use quorate_core::{
-    Key, Kind, LoadId, Name, Network, Partition, PartitionState, RecordValue as _, Severity,
-    Worker,
-    internal::policy::names_networks,
+    Key, LoadId, Name, Network, Partition, PartitionState, Severity, Worker,
+    internal::{policy::names_networks, shard_set::ShardSet, shell_word},
     registry::component::{lacked_component, names_components},
 };
 use quorate_plan::internal::{Holds, MassLoss};
@@ -21,7 +20,8 @@ pub(super) fn crash_loops(context: &HealthContext, _: &mut Ages) -> Findings {
     let Holds { crash_loops, crashing, .. } = Holds::of(context.state(), context.now_ms());
     let partitions = crash_loops.into_iter().map(|(id, crashes)| {
         let message = format!(
-            "{crashes} owners in a row died with it; it is tried on each worker that restarts. After a fix, `quorate partition resume {id}` ends its probation"
+            "{crashes} owners in a row died with it; it is tried on each worker that restarts. After a fix, `quorate partition resume {}` ends its probation",
+            shell_word(&id.to_string())
         );
         (id.to_string(), Finding { value: crashes.into(), ..Finding::new(Severity::Critical, message) })
     });
@@ -55,13 +55,16 @@ pub(super) fn not_run(context: &HealthContext, ages: &mut Ages) -> Findings {
     let workers = state.all::<Worker>().map(|(_, worker)| worker);
     let declaring: Vec<&Worker> = workers.filter(|it| names_components(&it.labels)).collect();
     let (mut findings, mut is_declared) = (Findings::new(), BTreeMap::<Name, bool>::new());
-    for (key, record) in state.records_of(Kind::Partition).take_while(|_| !declaring.is_empty()) {
-        let Some((id, partition)) = key.as_partition().zip(Partition::of(&record.value)) else {
-            continue;
-        };
+    let networks = state.all::<Network>().take_while(|_| !declaring.is_empty());
+    let dataflows: Vec<_> =
+        networks.filter(|(name, _)| ShardSet::get(state, name).is_none()).collect();
+    let partitions = dataflows.iter().flat_map(|(name, network)| {
+        state.all_in::<Partition>(name).map(move |(id, partition)| (network, id, partition))
+    });
+    for (network, id, partition) in partitions {
         let Some((owner, epoch)) = partition.owner.as_ref().zip(partition.epoch) else { continue };
-        let network = state.get(&Key::network(&id.network)).and_then(|it| Network::of(&it.value));
-        let Some((network, worker)) = network.zip(state.worker(&owner.worker)) else { continue };
+        let Some(worker) = state.worker(&owner.worker) else { continue };
+        let key = &Key::partition(&id);
         let lacks =
             |worker: &Worker| lacked_component(&worker.labels, &network.spec, &partition.processes);
         let (name, reports) =

@@ -10,10 +10,14 @@ use quorate_core::{
     Key, KeyRange, Kind, Name, Network, Partition, PartitionState, Record, Settings, Severity,
     State,
     internal::network_key,
-    internal::{deployment::pending_key, unsettled},
+    internal::{deployment::pending_key, shard_set::ShardSet, unsettled},
 };
 
-use super::{age::Ages, link};
+use super::{
+    age::Ages,
+    link,
+    partition::{Overdue, findings},
+};
 use crate::{
     health::check::{Finding, Findings, HealthCheck, HealthContext, Pace},
     network::deployment,
@@ -137,25 +141,25 @@ pub(super) fn deployments(context: &HealthContext, ages: &mut Ages) -> Findings 
 
 /// Finds partitions that their owners were asked to release but still hold.
 pub(super) fn releasing(context: &HealthContext, ages: &mut Ages) -> Findings {
-    let mut findings = Findings::new();
-    for (key, record, partition) in unsettled::<Partition>(context.state()) {
+    let state = context.state();
+    let mut overdue = Vec::new();
+    for (key, record, partition) in unsettled::<Partition>(state) {
         if matches!(partition.state, PartitionState::Releasing | PartitionState::Deleted)
-            && let Some(owner) = &partition.owner
-            && let value @ RELEASING_MS_MAX.. = ages.of(context, key, record)
+            && let age_ms @ RELEASING_MS_MAX.. = ages.of(context, key, record)
+            && let Some(id) = key.as_partition()
         {
-            let processes: Vec<_> =
-                partition.processes.iter().take(10).map(|it| it.id.as_str()).collect();
-            let message = format!(
-                "partition {} is stuck in releasing: worker {} has not stopped its processes ({})",
-                key.text(),
-                owner.worker,
-                processes.join(", ")
-            );
-            findings.insert(
-                key.text().into_owned(),
-                Finding { value, ..Finding::new(Severity::Warning, message) },
-            );
+            overdue.push(Overdue { id, partition, age_ms });
         }
     }
-    findings
+
+    findings(state, &overdue, Severity::Warning, |Overdue { id, partition, .. }| {
+        let worker = partition.owner.as_ref().map_or("", |owner| owner.worker.as_str());
+        let processes: Vec<_> =
+            partition.processes.iter().take(10).map(|it| it.id.as_str()).collect();
+        let step = match processes.is_empty() || ShardSet::get(state, &id.network).is_some() {
+            true => "saved and released it".to_owned(),
+            false => format!("stopped its processes ({})", processes.join(", ")),
+        };
+        format!("partition {id} is stuck in releasing: worker {worker} has not {step}")
+    })
 }

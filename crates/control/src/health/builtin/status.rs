@@ -3,8 +3,11 @@
 use std::collections::BTreeMap;
 
 use quorate_core::{
-    Kind, Name, OwnerState, PartitionId, PartitionStatus, RecordValue as _, Severity,
-    internal::policy::{breaker, of_partition, suspects},
+    Name, OwnerState, PartitionId, PartitionStatus, Severity,
+    internal::{
+        policy::{breaker, of_partition, suspects},
+        unsettled,
+    },
 };
 
 use super::age::Ages;
@@ -21,13 +24,10 @@ const NAMED_MAX: usize = 5;
 /// there is one finding for each network.
 pub(super) fn partitions(context: &HealthContext, ages: &mut Ages) -> Findings {
     let (state, mut troubles) = (context.state(), BTreeMap::<Name, Vec<_>>::new());
-    for (key, record) in state.records_of(Kind::PartitionStatus) {
-        let Some(status) = PartitionStatus::of(&record.value) else { continue };
-        let (is_served, error) = (status.state == OwnerState::Serving, &status.error);
-        let Some(id) = key.id::<PartitionStatus>().filter(|_| !is_served || !error.is_empty())
-        else {
-            continue;
-        };
+    for (key, record, status) in unsettled::<PartitionStatus>(state) {
+        let Some(id) = key.id::<PartitionStatus>() else { continue };
+        let is_served = status.state == OwnerState::Serving;
+        let error = &status.error;
         let worker = status.worker.as_ref().map(Name::as_str).unwrap_or_default();
         let trouble = if status.failures >= FAILURES_MAX {
             (Severity::Critical, format!("keeps failing: {error}"))
@@ -63,7 +63,7 @@ pub(super) fn partitions(context: &HealthContext, ages: &mut Ages) -> Findings {
 
 /// Describes the worst of a network's troubles, of which there is at least one.
 fn finding(mut troubles: Vec<(PartitionId, (Severity, String))>) -> Finding {
-    troubles.sort_by_key(|(id, (severity, _))| (*severity != Severity::Critical, id.index()));
+    troubles.sort_by_key(|(id, (severity, _))| (*severity != Severity::Critical, id.clone()));
     let (id, (severity, text)) = &troubles[0];
     let others: Vec<String> =
         troubles[1..].iter().take(NAMED_MAX - 1).map(|it| it.0.to_string()).collect();

@@ -2,24 +2,29 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures::FutureExt as _;
 use quorate_core::{
     AlertContent, ApplyNetwork, Command, Grant, Holder, Level, Load, LoadId, LogIndex, MemberId,
     NetworkSpec, Operation, Owner, PartitionId, PartitionPolicy, Process, ProcessEdge, Record,
-    RegisterWorker, Reply, RequestAllocation, Resources, Revision, SessionId, Severity, Stamp,
-    State, StateHash, Term, Transaction, apply,
-    fixtures::{chain, empty_state, name},
+    RegisterWorker, Reply, RequestAllocation, Resources, Revision, SessionId, SetCommand, Severity,
+    ShardSetOptions, Stamp, State, StateHash, Term, Transaction, apply,
+    fixtures::{accept, create_named_set, empty_state, name, partition as id, register_member},
     internal::{
         policy::PolicyCommand,
-        shard_set::{RESIZABLE_LABEL, former::process_id, shard_set_label},
+        replicas::{ReplicaStep, standbys_of},
         status::{Abilities, Report},
+        watch::visited,
     },
     registry::component,
 };
 use quorate_replica::members::{MemberInfo, Standing};
 use quorate_storage::Mark;
 
-use super::{age::Ages, connection, machine, moves, ownership, partition, pool, replica, worker};
-use crate::health::check::{Findings, HealthContext};
+use super::{
+    age::Ages, connection, machine, moves, ownership, partition, pipeline, pool, replica, standby,
+    status, worker,
+};
+use crate::health::check::{Findings, HealthCheck as _, HealthContext};
 
 fn run(state: &mut State, time_ms: u64, command: &Command) -> Reply {
     let applied = apply(state, Stamp { time_ms, term: Term(1) }, command);
@@ -384,14 +389,11 @@ fn a_silent_owner_is_found_if_other_workers_declare_the_components() {
 fn a_new_shard_that_waits_for_its_parent_is_not_reported_as_unowned() {
     let mut state = empty_state();
     run(&mut state, 1_000, &Command::RaiseLevel { to: Level::NEWEST });
-    let label = (shard_set_label(&name("n")), "1".to_owned());
-    let mut set = chain("n", 1);
-    set.spec.processes[0].id = process_id(0);
-    set.spec.processes[0].requires = [label.clone()].into();
-    run(&mut state, 1_000, &Command::ApplyNetwork(set));
-    let resizable = (RESIZABLE_LABEL.0.to_owned(), RESIZABLE_LABEL.1.to_owned());
-    let session = register_with(&mut state, "w", [label, resizable].into());
-    grant(&mut state, 0, "w", session);
+    let create =
+        SetCommand::Create { name: name("n"), count: Some(1), options: Default::default() };
+    run(&mut state, 1_000, &Command::Set(create));
+    let owner = register_member(&mut state, "n", "w", None);
+    grant(&mut state, 0, "n.w", owner.session);
 
     run(&mut state, 1_000, &Command::Policy(PolicyCommand::Resize(name("n"), 2)));
     assert!(state.partition(&PartitionId::new(name("n"), 1)).unwrap().owner.is_none());
@@ -425,4 +427,96 @@ fn a_gate_that_is_blocked_for_long_or_closed_names_the_partition_to_resume() {
     assert!(message.contains("resume n/0") && message.contains("no database"), "{message}");
     policy(&mut state, PolicyCommand::Resume(vec![id.clone()]));
     assert!(find(moves::stalled, &state, 301_000).is_empty());
+}
+
+fn with_set(partitions: u32) -> State {
+    let mut state = empty_state();
+    accept(&mut state, &Command::RaiseLevel { to: Level::NEWEST });
+    create_named_set(&mut state, "s", partitions);
+    state
+}
+
+fn change(state: &mut State, add: &[&str], remove: &[&str]) {
+    let [add, remove] = [add, remove].map(|all| all.iter().map(|it| (*it).to_owned()).collect());
+    accept(state, &Command::Set(SetCommand::Change { name: name("s"), add, remove }));
+}
+
+#[test]
+fn alerts_about_a_named_partition_use_its_name_and_quote_it_in_commands() {
+    let mut state = with_set(0);
+    change(&mut state, &["eu/a b"], &[]);
+    register(&mut state, "stranger");
+    let message =
+        |state: &State| find(partition::unowned, state, 900_000)["s/eu/a b"].message.clone();
+    assert_eq!(message(&state), "it has no owner: no worker of its shard set accepts shards");
+    let owner = register_member(&mut state, "s", "w", None);
+    assert!(message(&state).contains("`quorate partition explain 's/eu/a b'`"));
+
+    let grants = vec![Grant { partition: id("s/eu/a b"), owner }];
+    accept(&mut state, &Command::AssignPartitions { grants });
+    change(&mut state, &[], &["eu/a b"]);
+    assert_eq!(
+        find(pipeline::releasing, &state, 900_000)["s/eu/a b"].message,
+        "partition s/eu/a b is stuck in releasing: worker s.w has not saved and released it"
+    );
+}
+
+#[test]
+fn a_large_set_without_workers_raises_one_alert() {
+    let findings = find(partition::unowned, &with_set(5_000), 900_000);
+    assert_eq!(found(&findings), [("s", Severity::Critical)]);
+    assert!(findings["s"].message.starts_with("5000 partitions are like s/t0: it has no owner"));
+}
+
+#[test]
+fn checks_find_a_missing_standby_and_read_no_healthy_partition_of_a_set() {
+    let cost = |partitions: u32| {
+        let mut state = with_set(partitions);
+        let policy = |state: &mut State, command| accept(state, &Command::Policy(command));
+        let mut options = ShardSetOptions::default();
+        options.standbys = Some(1);
+        policy(&mut state, PolicyCommand::Configure(name("s"), options));
+        let [owner, other] = ["a", "b"].map(|it| register_member(&mut state, "s", it, None));
+        for session in [owner.session, other.session] {
+            policy(&mut state, PolicyCommand::Declare(session, Abilities::new(true, true)));
+        }
+
+        let grant = |id: &PartitionId| Grant { partition: id.clone(), owner: owner.clone() };
+        let ids: Vec<_> = (0..partitions).map(|number| id(&format!("s/t{number}"))).collect();
+        accept(&mut state, &Command::AssignPartitions { grants: ids.iter().map(grant).collect() });
+        for id in ids {
+            let serving = Report::Serving(state.partition(&id).unwrap().epoch.unwrap());
+            policy(&mut state, PolicyCommand::Report(owner.session, vec![(id.clone(), serving)]));
+            let add = ReplicaStep::Add(other.worker.clone());
+            policy(&mut state, PolicyCommand::Replicate(vec![(id.clone(), add)]));
+            let ready = Report::Standby(standbys_of(&state, &id)[0].since, true);
+            policy(&mut state, PolicyCommand::Report(other.session, vec![(id, ready)]));
+        }
+
+        let check = standby::StandbyMissing::default();
+        let missing =
+            |state: &State| check.check(&seen(state, 900_000)).now_or_never().unwrap().unwrap();
+        assert!(missing(&state).is_empty());
+        change(&mut state, &["new"], &[]);
+        accept(&mut state, &Command::AssignPartitions { grants: vec![grant(&id("s/new"))] });
+
+        let before = visited();
+        assert!(missing(&state)["s"].message.starts_with("s/new has 0 of 1 standbys ready"));
+        assert!(
+            find(status::partitions, &state, 900_000)["s"].message.starts_with("s/new has been")
+        );
+        for check in [
+            partition::unowned,
+            pipeline::releasing,
+            ownership::not_run,
+            ownership::crash_loops,
+            connection::unusable,
+            moves::stalled,
+            worker::partitions,
+        ] {
+            assert!(find(check, &state, 900_000).is_empty());
+        }
+        visited() - before
+    };
+    assert_eq!(cost(1_000), cost(10));
 }

@@ -3,7 +3,7 @@
 //! Contract: while nothing in a basis has changed, each move of its plan is still possible, in the
 //! plan's order. A basis contains:
 //!
-//! - the records of the moved partitions, their networks, and their source and target workers, and
+//! - the records of the moved partitions, their sets or networks, and their source and target workers, and
 //!   the settings that limit what a worker may own;
 //! - each target worker's occupancy: its number of partitions, and the newest revision that changed
 //!   one of them. A partition that arrives, leaves or changes its demand alters one of the two.
@@ -66,7 +66,8 @@ impl Basis {
     pub fn of_moves<'a>(&self, moves: impl IntoIterator<Item = &'a Move>) -> Self {
         let (mut keys, mut targets) = (BTreeSet::new(), BTreeSet::new());
         for Move { partition, from, to, .. } in moves {
-            keys.extend([Key::partition(partition), Key::network(&partition.network)]);
+            let network = &partition.network;
+            keys.extend([Key::partition(partition), Key::set(network), Key::network(network)]);
             keys.extend(from.iter().chain([to]).map(Key::worker));
             targets.insert(to);
         }

@@ -150,3 +150,12 @@ pub(super) fn needs(shards: u32) -> Resources {
     let cpu = Name::new(Resources::CPU_MILLIS).expect("the constant is a valid name");
     [(cpu, u64::from(shards) * NEED)].into_iter().collect()
 }
+
+/// Converts an amount of a set's demand or capacity to the unit that users know: a number of shards, rounded up.
+#[must_use]
+pub fn in_shards(resource: &Name, amount: u64) -> (Name, u64) {
+    match resource.as_str() {
+        Resources::CPU_MILLIS => (super::shards(), amount.div_ceil(NEED)),
+        _ => (resource.clone(), amount),
+    }
+}

@@ -38,7 +38,7 @@ use crate::cluster::{
         usage::Usage,
     },
     policy::{BalancePolicy, MoveScope},
-    view::{ClusterView, Wish, basis, label_index::LabelIndex},
+    view::{ClusterView, Wish, basis, label_index::LabelIndex, paged::Paged},
 };
 
 /// Number of least loaded workers that are considered for each partition, in addition to those that
@@ -138,7 +138,7 @@ pub(crate) struct Draft<'a> {
     pub(crate) usage: Usage<'a>,
     pub(crate) policy: BalancePolicy,
     pub(crate) moves: Vec<Step>,
-    pub(crate) moved: Vec<bool>,
+    pub(crate) moved: Paged<bool>,
     /// The anti-affinity groups of which a member leaves its worker.
     pub(crate) moved_groups: BTreeSet<u32>,
     /// The total usage of all partitions, by resource.
@@ -155,7 +155,7 @@ pub(crate) struct Draft<'a> {
     label_index: Option<Arc<LabelIndex<'a>>>,
     /// The partitions that need a worker but have fit nowhere so far.
     pub(crate) unplaced: Vec<(u32, MoveReason)>,
-    is_unplaced: Vec<bool>,
+    is_unplaced: Paged<bool>,
     no_fit: NoFitCache<'a>,
     /// By fleet. `None` means that optional moves are unlimited.
     pub(crate) budgets: Option<BTreeMap<usize, Budget>>,
@@ -171,7 +171,7 @@ impl<'a> Draft<'a> {
         Self {
             policy,
             moves: Vec::new(),
-            moved: vec![false; view.partitions.len()],
+            moved: Paged::filled(false, view.partitions.len()),
             moved_groups: BTreeSet::new(),
             totals: usage.totals(),
             fair,
@@ -180,7 +180,7 @@ impl<'a> Draft<'a> {
             by_labels: BTreeMap::new(),
             label_index: None,
             unplaced: Vec::new(),
-            is_unplaced: vec![false; view.partitions.len()],
+            is_unplaced: Paged::filled(false, view.partitions.len()),
             no_fit: NoFitCache::default(),
             budgets: None,
             usage,
@@ -303,7 +303,7 @@ impl<'a> Draft<'a> {
     /// Indexes the workers that have a partition's required labels, if the index has space.
     fn index_labels(&mut self, partition: u32) {
         let view = self.usage.view;
-        let requires = &view.partitions[partition as usize].requires;
+        let requires = &*view.partitions[partition as usize].requires;
         let known = requires.is_empty() || self.by_labels.contains_key(requires);
         if !known && self.by_labels.len() < COMBINATIONS {
             let have = self.by_load.iter().filter(|it| view.lacks(partition, it.2).is_none());
@@ -324,7 +324,7 @@ impl<'a> Draft<'a> {
     fn best(&self, partition: u32, avoid: Option<u32>) -> Option<u32> {
         let home = self.usage.of(partition);
         let may = |worker: &u32| avoid != Some(*worker) && home != Some(*worker);
-        let requires = &self.usage.view.partitions[partition as usize].requires;
+        let requires = &*self.usage.view.partitions[partition as usize].requires;
         let indexed = self.by_labels.get(requires);
         let rare = if indexed.is_none() { self.with_rare_label(partition) } else { None };
         let rare: Option<ByLoad> =

@@ -16,7 +16,10 @@ impl Draft<'_> {
         for &partition in &view.sums.mislabelled {
             let Some(worker) = self.settled_on(partition) else { continue };
             let Some((name, value)) = view.lacks(partition, worker) else { continue };
-            self.place(partition, MoveReason::Label { label: format!("{name}={value}") });
+            self.place(
+                partition,
+                MoveReason::Label { label: view.shown_label(partition, name, value) },
+            );
         }
     }
 
@@ -77,7 +80,7 @@ impl Draft<'_> {
                 continue;
             }
             let view = self.usage.view;
-            let name = view.resources[resource].clone();
+            let (name, _) = view.shown_amount(partition, resource, 0);
             self.shift(partition, now.2, MoveReason::Overload { resource: name });
             for &(neighbor, _) in view.neighbors(partition) {
                 if view.neighbors(neighbor).len() <= HUB_DEGREE {

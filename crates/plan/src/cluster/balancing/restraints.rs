@@ -54,20 +54,42 @@ pub fn rebalance_within(
     restraints: Restraints<'_>,
 ) -> Restrained {
     let holds = Holds::of(state, restraints.now_ms);
-    view.tie(state, &holds);
+    // Most plans move nothing. The ties of a large set's other partitions only decide which moves are best.
+    let has_sets = !view.of_sets.is_empty();
+    if has_sets {
+        view.tie_movers(state, &holds);
+    } else {
+        view.tie(state, &holds);
+    }
+    let (mut plan, mut is_out_of_budget) = restrained_plan(view, policy, restraints);
+    if has_sets && plan.moves().any(|planned| planned.from.is_some()) {
+        view.tie(state, &holds);
+        (plan, is_out_of_budget) = restrained_plan(view, policy, restraints);
+    }
+
+    let (is_waiting, has_closed_workers) =
+        (!view.ties.waiting.is_empty(), !view.ties.closed.is_empty());
+    let changes_with_time = !view.ties.avoided.blame.is_empty() || holds.next_ms.is_some();
+    Restrained { plan, is_out_of_budget, is_waiting, has_closed_workers, changes_with_time }
+}
+
+/// Like [`rebalance_with`], for a view that has its ties.
+fn restrained_plan(
+    view: &mut ClusterView,
+    policy: &BalancePolicy,
+    restraints: Restraints<'_>,
+) -> (Plan, bool) {
     view.ties.avoided.repairs &= !restraints.doubts_links;
     let known = restraints.excluded.iter().filter_map(|name| view.worker(name));
     let active: Vec<u32> =
         known.filter(|it| view.is_active(*it) && !view.ties.closed.contains(it)).collect();
     let in_flight: Vec<u32> =
         restraints.in_flight.iter().filter_map(|name| view.worker(name)).collect();
+
     active.iter().for_each(|it| view.workers[*it as usize].state = WorkerState::Joining);
-    let (plan, is_out_of_budget) = rebalance_with(view, policy, &in_flight);
+    let planned = rebalance_with(view, policy, &in_flight);
     active.iter().for_each(|it| view.workers[*it as usize].state = WorkerState::Active);
-    let (is_waiting, has_closed_workers) =
-        (!view.ties.waiting.is_empty(), !view.ties.closed.is_empty());
-    let changes_with_time = !view.ties.avoided.blame.is_empty() || holds.next_ms.is_some();
-    Restrained { plan, is_out_of_budget, is_waiting, has_closed_workers, changes_with_time }
+    planned
 }
 
 /// Returns the load of each active worker, in parts per million of its fleet's fair share. Idle fleets are omitted.

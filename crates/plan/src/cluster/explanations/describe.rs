@@ -302,8 +302,8 @@ fn deadline<'a>(
 ) -> Effect<'a> {
     let since_ms = record.moving_ms?;
     let owner = &partition.owner.as_ref()?.worker;
-    let deadline_ms =
-        options.release_deadline_ms.filter(|_| partition.state == PartitionState::Releasing)?;
+    let is_asked = partition.state == PartitionState::Releasing || record.must_release;
+    let deadline_ms = options.release_deadline_ms.filter(|_| is_asked)?;
     let text = format!("worker {owner} is evicted unless it releases it");
     Some(("release_deadline", Some(owner), Some(since_ms.saturating_add(deadline_ms)), text))
 }

@@ -4,7 +4,10 @@ use std::{cmp::Reverse, collections::BTreeMap};
 
 use quorate_core::{
     internal::policy::network_label,
-    registry::plan::{Obstacle, RejectedPartition},
+    registry::{
+        component::MEMBER_LABEL,
+        plan::{Obstacle, RejectedPartition},
+    },
 };
 
 use crate::cluster::{balancing::rebalance::Draft, holds::Cause, placement::rules::Rule};
@@ -22,7 +25,7 @@ pub(crate) fn rejected(draft: &Draft<'_>) -> Vec<RejectedPartition> {
         !view.is_tied(*it, |tie| tie.held == Some(Cause::Failed))
             || !draft.by_load().any(|worker| draft.usage.fits(*it, worker))
     });
-    unplaced.sort_unstable();
+    unplaced.sort_unstable_by_key(|partition| &view.partitions[*partition as usize].id);
     // Partitions that are equal in everything that the rules check have the same obstacle.
     let mut known = BTreeMap::new();
     let rejected = unplaced.into_iter().map(|it| {
@@ -40,7 +43,7 @@ pub(crate) fn rejected(draft: &Draft<'_>) -> Vec<RejectedPartition> {
 }
 
 /// Returns the rule that blocks a partition on the most workers, with its smallest violation. Workers that serve only
-/// other networks count last.
+/// other sets or networks count last.
 fn dominant_obstacle(draft: &Draft<'_>, partition: u32, workers: usize) -> Obstacle {
     let mut rules: Vec<(Rule<'_>, u32)> = Vec::new();
     let takers = draft.by_load().filter(|worker| draft.usage.of(partition) != Some(*worker));
@@ -53,11 +56,15 @@ fn dominant_obstacle(draft: &Draft<'_>, partition: u32, workers: usize) -> Obsta
             None => rules.push((blocked, 1)),
         }
     }
-    let served = network_label(&draft.usage.view.partitions[partition as usize].id.network);
-    let is_relevant = |rule: &Rule<'_>| !matches!(rule, Rule::Label(name, _) if *name == served);
+    let view = draft.usage.view;
+    let served = network_label(&view.partitions[partition as usize].id.network);
+    let is_relevant = |rule: &Rule<'_>| {
+        let Rule::Label(name, value) = rule else { return true };
+        *name != served && !view.shown_label(partition, name, value).starts_with(MEMBER_LABEL)
+    };
     let most =
         rules.into_iter().max_by_key(|(rule, count)| (is_relevant(rule), *count, Reverse(*rule)));
-    most.map_or(Obstacle::NoWorker, |(rule, _)| draft.usage.to_obstacle(rule))
+    most.map_or(Obstacle::NoWorker, |(rule, _)| draft.usage.to_obstacle(partition, rule))
 }
 
 #[cfg(test)]
@@ -83,7 +90,7 @@ mod tests {
         });
         let mut large =
             PartitionSpec::new(partition("large/0"), Revision(1), resources([("gpu", 3)]));
-        large.requires = serves("large");
+        large.requires = serves("large").into();
 
         let view = ClusterView::new(workers.into(), vec![large], &[]).unwrap();
         let plan = rebalance(&view, &BalancePolicy::default());

@@ -2,7 +2,7 @@
 //!
 //! A fleet's size is the most workers that were alive at one time, so a replacement cancels a loss whatever its name.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use quorate_core::{
     Name, State, WorkerState,
@@ -68,7 +68,7 @@ impl<'a> Roster<'a> {
     }
 
     /// Returns the labels that a partition requires.
-    pub(crate) fn requires(&self, (id, partition, _): &Remembered<'_>) -> Labels {
+    pub(crate) fn requires(&self, (id, partition, _): &Remembered<'_>) -> Arc<Labels> {
         let found = (id.clone(), *partition, self.state.revision());
         let spec = from_state::partition_spec(self.state, CountedAt::Target, &self.implied, found);
         spec.map(|it| it.requires).unwrap_or_default()

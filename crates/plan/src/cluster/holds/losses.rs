@@ -48,7 +48,7 @@ impl Holds {
         let was_active = workers.iter_mut().filter(|it| lost.contains_key(&it.name));
         was_active.for_each(|it| it.state = WorkerState::Active);
         let partitions = from_state::partitions(state, CountedAt::Target, &implied);
-        let fleets = Fleets::new(&workers, partitions.iter().map(|it| &it.requires));
+        let fleets = Fleets::new(&workers, partitions.iter().map(|it| &*it.requires));
         let mut members = BTreeMap::<usize, (Vec<&Name>, Vec<&PartitionId>)>::new();
         for (at, worker) in workers.iter().enumerate() {
             members.entry(fleets.of_worker(at)).or_default().0.push(&worker.name);

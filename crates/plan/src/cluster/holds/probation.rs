@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
-    Key, Name, Network, Partition, PartitionId, RecordValue as _, State,
+    Name, Partition, PartitionId, State,
     internal::{
         owned_by,
         policy::{
@@ -118,8 +118,7 @@ impl Holds {
         suspects: &'a [Remembered<'b>],
     ) -> impl Iterator<Item = &'a Remembered<'b>> + use<'a, 'b> {
         let network = &suspects[0].0.network;
-        let stored = state.get(&Key::network(network)).and_then(|it| Network::of(&it.value));
-        let half = (stored.map_or(0, |it| it.spec.policy.partitions as usize) / 2).max(1);
+        let half = (state.partitions_in(network) as usize / 2).max(1);
         let mut counts: Vec<u32> = suspects.iter().map(|(.., it)| it.crashes).collect();
         counts.sort_unstable_by(|a, b| b.cmp(a));
         // A bad build makes suspects of all. Then only a partition with twice the usual crashes is to blame.

@@ -4,16 +4,19 @@
 //! time that a standby of the same network has needed, or has had before it was given up, and at least five minutes.
 //! There is none until a standby of the network is ready.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
     Name, PartitionId, Replicas, SessionId, Standby, State,
-    internal::timing::{AVOID_MS, PATIENCE_MS, WAIT_MS_MAX},
+    internal::{
+        replicas::standbys_of,
+        timing::{AVOID_MS, PATIENCE_MS, WAIT_MS_MAX},
+    },
 };
 
 /// The clocks of the standbys that are not ready.
 #[derive(Debug, Default)]
-pub struct Lag {
+pub(crate) struct Lag {
     behind: BTreeMap<PartitionId, BTreeMap<SessionId, CatchUp>>,
     /// The longest catch-up of each network.
     longest_ms: BTreeMap<Name, u64>,
@@ -29,15 +32,15 @@ struct CatchUp {
 }
 
 impl Lag {
-    /// Starts and stops the clocks. The other methods take only standbys of this state.
-    pub(crate) fn follow(&mut self, state: &State, now_ms: u64) {
+    /// Starts and stops the clocks, given the partitions that may have `changed`. The other methods take only standbys of this state.
+    pub(crate) fn follow(&mut self, state: &State, changed: &BTreeSet<PartitionId>, now_ms: u64) {
         self.beaten_ms.retain(|_, at_ms| now_ms.abs_diff(*at_ms) < AVOID_MS);
         self.longest_ms.retain(|network, _| state.all_in::<Replicas>(network).next().is_some());
 
         let before = std::mem::take(&mut self.behind);
-        for (id, record) in state.all::<Replicas>() {
-            for standby in &record.standbys {
-                let known = before.get(&id).and_then(|it| it.get(&standby.session));
+        for id in changed.iter().chain(before.keys().filter(|id| !changed.contains(id))) {
+            for standby in standbys_of(state, id) {
+                let known = before.get(id).and_then(|it| it.get(&standby.session));
                 let since_ms = known.map_or(now_ms, |it| now_ms.min(it.since_ms));
                 if !standby.is_ready {
                     let catch_up = CatchUp { since_ms, limit_ms: known.and_then(|it| it.limit_ms) };
@@ -52,6 +55,11 @@ impl Lag {
             let limit_ms = self.longest_ms.get(&id.network).map(|ms| WAIT_MS_MAX.max(2 * ms));
             standbys.values_mut().for_each(|it| it.limit_ms = it.limit_ms.or(limit_ms));
         }
+    }
+
+    /// Returns the partitions with a standby that is not ready.
+    pub(crate) fn behind(&self) -> impl Iterator<Item = &PartitionId> {
+        self.behind.keys()
     }
 
     /// Returns when a standby that is not ready gets a competitor.

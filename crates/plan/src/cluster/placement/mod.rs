@@ -7,6 +7,7 @@ pub(crate) mod rank;
 pub(crate) mod rules;
 pub(crate) mod splits;
 pub(crate) mod spread;
+pub(crate) mod standby_ledger;
 pub(crate) mod standbys;
 pub(crate) mod ties;
 pub(crate) mod usage;

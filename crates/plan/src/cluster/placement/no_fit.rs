@@ -89,5 +89,5 @@ impl<'a> NoFitCache<'a> {
 fn placement_class<'a>(usage: &Usage<'a>, partition: u32) -> PlacementClass<'a> {
     let view = usage.view;
     let home = usage.of(partition).filter(|home| view.is_active(*home));
-    (&view.partitions[partition as usize].requires, view.groups.of(partition), home)
+    (&*view.partitions[partition as usize].requires, view.groups.of(partition), home)
 }

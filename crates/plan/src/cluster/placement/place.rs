@@ -8,7 +8,7 @@ use crate::cluster::{
     balancing::rebalance::Draft,
     holds::Holds,
     policy::{BalancePolicy, MoveScope},
-    view::{Bytes, ClusterError, ClusterView, Wish},
+    view::{Bytes, ClusterError, ClusterView, Wish, paged::Paged},
 };
 
 /// A worker that accepts partitions.
@@ -82,7 +82,6 @@ pub fn grant_within(
     let mut draft = Draft::new(view, policy);
     draft.place_unowned();
 
-    // Partitions are numbered in the order of their ids.
     let grants = numbers.into_iter().filter(|it| draft.moved[it.0 as usize]);
     let grants = grants.filter_map(|(number, id)| {
         let worker = view.workers[draft.usage.of(number)? as usize].name.clone();
@@ -90,6 +89,8 @@ pub fn grant_within(
         Some(Grant { partition: id.clone(), owner: Owner { worker, session } })
     });
     let grants: Vec<Grant> = grants.collect();
+
+    view.bytes = None;
     for (worker, declared) in view.workers.iter_mut().zip(declared) {
         (worker.state, worker.partitions_max) = declared;
     }
@@ -106,7 +107,7 @@ fn bytes(
 ) -> Option<Bytes> {
     let (any, candidate) = candidates.first_key_value()?;
     let extra = |name: &Name| name.as_str().len() as u64;
-    let mut need = vec![0; view.partitions.len()];
+    let mut need = Paged::filled(0, view.partitions.len());
     for (number, id) in waiting {
         let owner = Owner { worker: any.clone(), session: candidate.session };
         let grant = Grant { partition: (*id).clone(), owner };

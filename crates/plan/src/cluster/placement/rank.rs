@@ -79,8 +79,6 @@ pub fn successors(
         return partitions.into_iter().map(|id| (id, None)).collect();
     }
 
-    // The byte budgets are those of the last grants.
-    view.bytes = None;
     view.tie(state, &Holds::of(state, now_ms));
     let view = &*view;
     let mut draft = Draft::new(view, BalancePolicy::of(state.settings()));

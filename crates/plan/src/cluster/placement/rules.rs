@@ -75,14 +75,16 @@ impl<'a> Usage<'a> {
 
     /// Like `rule`, but returns an `Obstacle` with names.
     pub(crate) fn blocked(&self, partition: u32, worker: u32) -> Option<Obstacle> {
-        self.rule(partition, worker).map(|rule| self.to_obstacle(rule))
+        self.rule(partition, worker).map(|rule| self.to_obstacle(partition, rule))
     }
 
-    /// Resolves a rule's indexes to names.
-    pub(crate) fn to_obstacle(&self, rule: Rule<'_>) -> Obstacle {
+    /// Resolves the indexes in a rule that blocks a partition to names.
+    pub(crate) fn to_obstacle(&self, blocked: u32, rule: Rule<'_>) -> Obstacle {
         match rule {
             Rule::NotActive => Obstacle::NotActive,
-            Rule::Label(name, value) => Obstacle::Label { label: format!("{name}={value}") },
+            Rule::Label(name, value) => {
+                Obstacle::Label { label: self.view.shown_label(blocked, name, value) }
+            }
             Rule::AntiAffinity { group, partition } if self.view.ties.strict.contains(&group) => {
                 zone_is_taken(&self.view.partitions[partition as usize].id)
             }
@@ -91,10 +93,11 @@ impl<'a> Usage<'a> {
                 partition: self.view.partitions[partition as usize].id.clone(),
             },
             Rule::Full(partitions_max) => Obstacle::Full { partitions_max },
-            Rule::Capacity { resource, missing } => Obstacle::Capacity {
-                resource: self.view.resources[resource].clone(),
-                missing: u64::try_from(missing).unwrap_or(u64::MAX),
-            },
+            Rule::Capacity { resource, missing } => {
+                let missing = u64::try_from(missing).unwrap_or(u64::MAX);
+                let (resource, missing) = self.view.shown_amount(blocked, resource, missing);
+                Obstacle::Capacity { resource, missing }
+            }
         }
     }
 }

@@ -1,5 +1,7 @@
 //! Proposes the splits of a resize, and keeps the children with their parent.
 
+use std::collections::BTreeMap;
+
 use quorate_core::{
     Name, PartitionId, Replicas, State, WorkerState,
     internal::{
@@ -14,12 +16,14 @@ use crate::cluster::{balancing::rebalance::Draft, view::ClusterView};
 /// Returns the sets that may have shards to split: they were resized, and some of their shards are unowned.
 pub(crate) fn resizing_sets<'a>(view: &'a ClusterView, state: &State) -> Vec<&'a Name> {
     let unowned = view.sums.unplaced.iter().map(|it| &view.partitions[*it as usize].id);
-    let mut samples: Vec<&PartitionId> = unowned.collect();
-    samples.dedup_by(|a, b| a.network == b.network);
-    samples.retain(|id| {
+    let mut samples = BTreeMap::new();
+    for id in unowned {
+        samples.entry(&id.network).or_insert(id);
+    }
+    samples.retain(|_, id| {
         replicas::of_partition(state, id).is_some_and(|it| !it.shard_counts.is_empty())
     });
-    samples.into_iter().map(|id| &id.network).collect()
+    samples.into_keys().collect()
 }
 
 /// Returns the shards of a set that can split now, in the order of their turns. Those that no owner can serve come last, since
@@ -62,12 +66,12 @@ impl Draft<'_> {
         let view = self.usage.view;
         let worker = view.ties.of.get(&partition)?.split_on?;
         let set = &view.partitions[partition as usize].id.network;
-        let first = view.partitions.partition_point(|it| it.id.network < *set);
-        let shards = first..view.partitions.partition_point(|it| it.id.network <= *set);
 
         let copies = self.by_load().filter(|it| view.lacks(partition, *it).is_none()).count();
-        let owned =
-            self.usage.members(worker).iter().filter(|it| shards.contains(&(**it as usize)));
-        ((owned.count() + 1) * copies <= shards.len()).then_some(worker)
+        let owned = match view.network_of.is_empty() {
+            true => self.usage.members(worker).len(),
+            false => self.usage.kin(partition, worker) as usize,
+        };
+        ((owned + 1) * copies <= view.count_in(set)).then_some(worker)
     }
 }

@@ -10,20 +10,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
-    Name, Partition, PartitionId, PartitionState, Replicas, Standby, State,
+    Name, Partition, PartitionId, PartitionState, Standby, State,
     dataflow::definition::{OwnershipOptions, Spread},
     internal::{
         policy::{self, is_served, is_warming_up},
-        replicas::{ReplicaStep, keeps_standbys, promotable, standbys_of},
+        replicas::{ReplicaStep, promotable, standbys_of},
         timing::{PATIENCE_MS, RETRY_MS, TICK_MS},
     },
 };
 
-use super::usage::Usage;
+use super::{
+    standby_ledger::{Counts, StandbyLedger, takers},
+    usage::Usage,
+};
 use crate::cluster::{
     holds::Holds,
     moves::lag::Lag,
-    view::{ClusterView, holdings::Totals, topology::DOMAIN_LEVELS},
+    view::{ClusterView, topology::DOMAIN_LEVELS},
 };
 
 /// The next changes of standbys.
@@ -38,43 +41,47 @@ pub struct StandbyPlan {
     pub cancellations: Vec<PartitionId>,
     /// When there may be more although the state has not changed.
     pub next_ms: Option<u64>,
+    /// The number of partitions that were read.
+    pub read: usize,
 }
 
-/// Plans for the networks that ask for standbys. The view must count partitions at their owners.
+/// Plans for the sets and networks that ask for standbys. The view must count partitions at their owners.
 #[must_use]
 pub fn place_standbys(
     view: &mut ClusterView,
     state: &State,
     networks: &BTreeMap<Name, OwnershipOptions>,
-    lag: &mut Lag,
+    ledger: &mut StandbyLedger,
     now_ms: u64,
 ) -> StandbyPlan {
     let holds = Holds::of(state, now_ms);
-    view.tie(state, &holds);
-    let mut placer = Placer::new(view, state, lag, now_ms);
+    let (ids, read): (Vec<PartitionId>, _) = match ledger.follow(view, state, &holds, now_ms) {
+        Some(ids) => {
+            view.tie_only(state, &holds, &ids);
+            let read = ids.len();
+            (ids.into_iter().collect(), read)
+        }
+        None => {
+            view.tie(state, &holds);
+            let all = networks.keys().flat_map(|network| state.all_in::<Partition>(network));
+            (all.map(|(id, _)| id).collect(), view.partitions.len())
+        }
+    };
+
+    let mut placer = Placer::new(view, state, ledger.counts.clone(), &mut ledger.lag, now_ms);
     holds.next_ms.into_iter().for_each(|at_ms| placer.expect(at_ms));
-    for (network, options) in networks {
-        for (id, partition) in state.all_in::<Partition>(network) {
-            if let Some(number) = view.partition(&id)
-                && let Some(owner) =
-                    placer.usage.of(number).filter(|_| partition.state == PartitionState::Assigned)
-            {
-                // A suspect that its owner has survived for a while does not kill whoever reads it.
-                let granted_ms =
-                    policy::of_partition(state, &id).and_then(|facts| facts.granted_ms);
-                let trusted_ms =
-                    view.suspicion(number).and(granted_ms).map_or(0, |at_ms| at_ms + PATIENCE_MS);
-                if now_ms < trusted_ms {
-                    placer.expect(trusted_ms);
-                }
-                let may_grow = is_served(state, &id)
-                    && now_ms >= trusted_ms
-                    && !holds.without_standbys.contains_key(&id);
-                placer.place(&Subject { id: &id, partition, number, owner, options, may_grow });
+    for id in ids {
+        if let Some(options) = networks.get(&id.network)
+            && let Some(subject) = placer.subject(&id, options, &holds)
+        {
+            let steps = placer.plan.steps.len();
+            placer.place(&subject);
+            if placer.plan.steps.len() > steps || !subject.has_its_standbys(state) {
+                ledger.pending.insert(id.clone());
             }
         }
     }
-    placer.plan
+    StandbyPlan { read, ..placer.plan }
 }
 
 /// An owned partition, with its and its owner's numbers in the view.
@@ -88,6 +95,16 @@ struct Subject<'a> {
     may_grow: bool,
 }
 
+impl Subject<'_> {
+    /// Returns whether neither time nor room on other workers could give it a standby or take one away.
+    fn has_its_standbys(&self, state: &State) -> bool {
+        let standbys = standbys_of(state, self.id);
+        standbys.len() == self.options.standbys as usize
+            && standbys.iter().all(|standby| standby.is_ready && !standby.is_leaving)
+            && !is_warming_up(state, self.partition)
+    }
+}
+
 /// A standby with its worker's number.
 type Placed<'a> = (u32, &'a Standby);
 
@@ -97,10 +114,7 @@ struct Placer<'a> {
     usage: Usage<'a>,
     /// The workers that can be standbys, each after the number that it has.
     takers: BTreeSet<(usize, u32)>,
-    /// By worker: that number, and what those standbys need of each resource.
-    loads: Vec<(usize, Totals)>,
-    /// How many standbys each owner has on each other worker. Even numbers spread its failover.
-    pairs: BTreeMap<(u32, u32), usize>,
+    counts: Counts,
     /// The workers with a standby that is not ready.
     busy: BTreeSet<u32>,
     lag: &'a mut Lag,
@@ -108,40 +122,63 @@ struct Placer<'a> {
 }
 
 impl<'a> Placer<'a> {
-    fn new(view: &'a ClusterView, state: &'a State, lag: &'a mut Lag, now_ms: u64) -> Self {
-        let takes = |it: &u32| {
-            let worker = state.worker(&view.workers[*it as usize].name);
-            view.is_active(*it) && worker.is_some_and(|it| keeps_standbys(state, it))
-        };
+    fn new(
+        view: &'a ClusterView,
+        state: &'a State,
+        counts: Counts,
+        lag: &'a mut Lag,
+        now_ms: u64,
+    ) -> Self {
+        let with_count = |worker: u32| (counts.loads[worker as usize].0, worker);
+        let takers = takers(view, state).map(with_count).collect();
+        let behind: Vec<PartitionId> = lag.behind().cloned().collect();
         let mut placer = Self {
             state,
             now_ms,
             usage: Usage::without_traffic(view),
-            takers: view.worker_numbers().filter(takes).map(|it| (0, it)).collect(),
-            loads: vec![(0, Totals::new()); view.workers.len()],
-            pairs: BTreeMap::new(),
+            takers,
+            counts,
             busy: BTreeSet::new(),
             lag,
             plan: StandbyPlan::default(),
         };
-        placer.lag.follow(state, now_ms);
-        for (id, record) in state.all::<Replicas>() {
-            for standby in &record.standbys {
-                if let Some(late_ms) = placer.lag.late_ms(&id, standby) {
+
+        for id in &behind {
+            for standby in standbys_of(state, id) {
+                if let Some(late_ms) = placer.lag.late_ms(id, standby) {
                     placer.busy.extend(view.worker(&standby.worker));
                     placer.expect(late_ms);
                 }
             }
-            let stays =
-                |it: &&Standby| !it.is_leaving && Some(&it.worker) != record.target.as_ref();
-            let places = record
-                .standbys
-                .iter()
-                .filter(stays)
-                .filter_map(|it| view.partition(&id).zip(view.worker(&it.worker)));
-            places.for_each(|(partition, worker)| placer.count(partition, worker, 1));
         }
         placer
+    }
+
+    /// Returns `None` unless the partition is assigned.
+    fn subject<'s>(
+        &mut self,
+        id: &'s PartitionId,
+        options: &'s OwnershipOptions,
+        holds: &Holds,
+    ) -> Option<Subject<'s>>
+    where
+        'a: 's,
+    {
+        let state = self.state;
+        let partition = state.partition(id).filter(|it| it.state == PartitionState::Assigned)?;
+        let number = self.usage.view.partition(id)?;
+        let owner = self.usage.of(number)?;
+
+        // A suspect that its owner has survived for a while does not kill whoever reads it.
+        let granted_ms = policy::of_partition(state, id).and_then(|facts| facts.granted_ms);
+        let suspected_ms = self.usage.view.suspicion(number).and(granted_ms);
+        let trusted_ms = suspected_ms.map_or(0, |at_ms| at_ms + PATIENCE_MS);
+        self.expect(trusted_ms);
+
+        let may_grow = is_served(state, id)
+            && self.now_ms >= trusted_ms
+            && !holds.without_standbys.contains_key(id);
+        Some(Subject { id, partition, number, owner, options, may_grow })
     }
 
     fn place(&mut self, it: &Subject<'_>) {
@@ -156,7 +193,7 @@ impl<'a> Placer<'a> {
         // The move may be older than the option.
         let target = it.partition.target.as_ref().and_then(|name| view.worker(name));
         let is_missing = |worker: &u32| {
-            self.takers.contains(&(self.loads[*worker as usize].0, *worker))
+            self.takers.contains(&(self.counts.loads[*worker as usize].0, *worker))
                 && kept.iter().chain(&spare).all(|it| it.0 != *worker)
         };
         if let Some(target) = target.filter(is_missing) {
@@ -188,7 +225,7 @@ impl<'a> Placer<'a> {
                 !one.is_ready,
                 self.crowding(it, &places, *worker),
                 self.pair(it, *worker),
-                self.loads[*worker as usize].0,
+                self.counts.loads[*worker as usize].0,
             )
         });
         let Some(&(worst, last)) = kept.last() else { return };
@@ -312,8 +349,11 @@ impl<'a> Placer<'a> {
 
     /// Returns a worker on which a standby is less crowded than on `from`, or evens out its owner's failover, or else the numbers.
     fn better(&self, it: &Subject<'_>, others: &[u32], from: u32) -> Option<u32> {
-        let here =
-            (self.crowding(it, others, from), self.pair(it, from), self.loads[from as usize].0);
+        let here = (
+            self.crowding(it, others, from),
+            self.pair(it, from),
+            self.counts.loads[from as usize].0,
+        );
         let takers = self.takers.iter().take_while(|(count, _)| {
             here.0 != [0; DOMAIN_LEVELS] || here.1 > 1 || count + 1 < here.2
         });
@@ -332,7 +372,8 @@ impl<'a> Placer<'a> {
     /// Returns whether a worker could own the partition, together with all that it owns and follows.
     fn fits(&self, it: &Subject<'_>, places: &[u32], worker: u32) -> bool {
         let (usage, view) = (&self.usage, self.usage.view);
-        let followed = |at: usize| self.loads[worker as usize].1.get(&at).copied().unwrap_or(0);
+        let followed =
+            |at: usize| self.counts.loads[worker as usize].1.get(&at).copied().unwrap_or(0);
         let has_capacity =
             |(at, need): (usize, u128)| followed(at) + need <= usage.free(worker, at);
         let zone = |worker: u32| view.workers[worker as usize].labels.get("zone");
@@ -359,23 +400,16 @@ impl<'a> Placer<'a> {
     }
 
     fn pair(&self, it: &Subject<'_>, worker: u32) -> usize {
-        self.pairs.get(&(it.owner, worker)).copied().unwrap_or(0)
+        self.counts.pairs.get(&(it.owner, worker)).copied().unwrap_or(0)
     }
 
     /// Counts one standby more or less on a worker.
     fn count(&mut self, partition: u32, worker: u32, change: i8) {
-        let (count, needs) = &mut self.loads[worker as usize];
-        let takes = self.takers.remove(&(*count, worker));
-        *count = count.saturating_add_signed(change.into());
-        self.takers.extend(takes.then_some((*count, worker)));
-        for (resource, need) in self.usage.view.needs(partition).iter() {
-            let sum = needs.entry(resource).or_default();
-            *sum = sum.saturating_add_signed(need.cast_signed() * i128::from(change));
-        }
-        if let Some(owner) = self.usage.of(partition) {
-            let pair = self.pairs.entry((owner, worker)).or_default();
-            *pair = pair.saturating_add_signed(change.into());
-        }
+        let at = worker as usize;
+        let takes = self.takers.remove(&(self.counts.loads[at].0, worker));
+        let needs = self.usage.view.needs(partition);
+        self.counts.change(self.usage.of(partition), worker, needs, change);
+        self.takers.extend(takes.then_some((self.counts.loads[at].0, worker)));
     }
 
     fn step(&mut self, it: &Subject<'_>, step: fn(Name) -> ReplicaStep, worker: u32) {

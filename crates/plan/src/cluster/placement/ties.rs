@@ -8,8 +8,8 @@ use quorate_core::{
     internal::{
         policy::{
             FAILED_SESSIONS_MAX, PROBATION_CRASHES, PartitionFacts, Purpose, SUSPECT_CRASHES,
-            Standing, active, is_served, lifetime, of_partition, of_partitions, ownership_options,
-            serves_any,
+            Standing, active, is_served, lifetime, of_partition, of_partitions,
+            of_partitions_where, ownership_options, serves_any,
         },
         replicas, status,
     },
@@ -107,6 +107,20 @@ pub(crate) struct Tie {
     pub(crate) split_on: Option<u32>,
 }
 
+impl Ties {
+    /// Forgets a partition, whose number the `last` one takes.
+    pub(crate) fn swap_remove(&mut self, partition: u32, last: u32) {
+        self.of.remove(&partition);
+        self.broken.remove(&partition);
+        if let Some(tie) = self.of.remove(&last) {
+            self.of.insert(partition, tie);
+        }
+        if self.broken.remove(&last) {
+            self.broken.insert(partition);
+        }
+    }
+}
+
 impl ClusterView {
     /// Replaces what the view knows of the policies.
     pub(crate) fn tie(&mut self, state: &State, holds: &Holds) {
@@ -116,16 +130,33 @@ impl ClusterView {
 
     /// Like `tie`, but only for what affects grants: the unowned partitions, and the suspects that they avoid.
     pub(crate) fn tie_unowned(&mut self, state: &State, holds: &Holds) {
-        let ids = self.sums.unplaced.iter().map(|it| &self.partitions[*it as usize].id);
-        let copies = ids
-            .clone()
-            .filter_map(|id| replicas::of_partition(state, id).map(|it| (id.clone(), it)));
-        let copies: Vec<_> = copies.collect();
-        let unowned = ids.filter_map(|id| of_partition(state, id).map(|it| (id.clone(), it)));
         let suspects = active(state).filter(|(_, it)| it.crashes >= SUSPECT_CRASHES);
-        let records: Vec<_> = unowned.chain(suspects.map(|(id, it)| (id.clone(), it))).collect();
-        self.tie_records(state, holds, records);
-        self.tie_replicas(state, copies);
+        let ids = self.unplaced_ids().chain(suspects.map(|(id, _)| id.clone())).collect();
+        self.tie_only(state, holds, &ids);
+    }
+
+    /// Like `tie`, but only for the partitions whose ties can cause a move: those that are unowned, in trouble, or claimed.
+    pub(crate) fn tie_movers(&mut self, state: &State, holds: &Holds) {
+        let is_active =
+            |name: &Name| self.worker(name).is_some_and(|worker| self.is_active(worker));
+        let claimed = of_partitions_where(state, |facts| {
+            facts.pinned.is_some() || facts.former.iter().any(|former| is_active(&former.worker))
+        });
+        let troubled = active(state).map(|(id, _)| id.clone());
+        let ids = self.unplaced_ids().chain(troubled).chain(claimed.map(|(id, _)| id)).collect();
+        self.tie_only(state, holds, &ids);
+    }
+
+    /// Like `tie`, but only for these partitions.
+    pub(crate) fn tie_only(&mut self, state: &State, holds: &Holds, ids: &BTreeSet<PartitionId>) {
+        let facts = |id: &PartitionId| Some((id.clone(), of_partition(state, id)?));
+        self.tie_records(state, holds, ids.iter().filter_map(facts));
+        let copies = |id: &PartitionId| Some((id.clone(), replicas::of_partition(state, id)?));
+        self.tie_replicas(state, ids.iter().filter_map(copies));
+    }
+
+    fn unplaced_ids(&self) -> impl Iterator<Item = PartitionId> {
+        self.sums.unplaced.iter().map(|partition| self.partitions[*partition as usize].id.clone())
     }
 
     fn tie_replicas<'a>(

@@ -14,6 +14,7 @@ use crate::{
         ClusterView,
         groups::GroupPlaces,
         holdings::{Holdings, Totals},
+        paged::Paged,
         sums::HUB_DEGREE,
         topology::TrafficByNode,
         weights::{Weights, share},
@@ -27,7 +28,7 @@ use crate::{
 pub(crate) struct Usage<'a> {
     pub(crate) view: &'a ClusterView,
     /// The worker of each partition.
-    of: Vec<Option<u32>>,
+    of: Paged<Option<u32>>,
     holdings: Holdings,
     weights: Weights<'a>,
     /// By worker: the load of each resource that it uses, with that resource.
@@ -292,10 +293,12 @@ impl<'a> Usage<'a> {
 
     /// Returns the total traffic cost, counting each pair once.
     pub(crate) fn all_traffic(&self) -> u64 {
-        if self.of == self.view.worker_of {
+        // The partitions of sets have no traffic.
+        let connected = 0..self.view.first_of_sets;
+        if connected.clone().all(|it| self.of(it) == self.view.worker_of[it as usize]) {
             return u64::try_from(self.view.sums.traffic).unwrap_or(u64::MAX);
         }
-        let placed = self.view.partition_numbers().filter_map(|it| Some((it, self.of(it)?)));
+        let placed = connected.filter_map(|it| Some((it, self.of(it)?)));
         let sum: u128 =
             placed.map(|(it, worker)| u128::from(self.traffic(it, worker).unsigned_abs())).sum();
         u64::try_from(sum / 2).unwrap_or(u64::MAX)

@@ -2,6 +2,8 @@
 //!
 //! Invariant: each list is sorted, and both ends of an edge have the same rate, the sum of both directions.
 
+use std::ops::Range;
+
 use quorate_core::PartitionId;
 
 use super::{ClusterError, PartitionSpec, Traffic, number};
@@ -64,13 +66,17 @@ impl Adjacency {
     }
 
     pub(crate) fn of(&self, partition: u32) -> &[(u32, i64)] {
-        let at = partition as usize;
-        &self.neighbors[self.starts[at]..self.starts[at + 1]]
+        &self.neighbors[self.span(partition)]
     }
 
     fn directions_of(&self, partition: u32) -> &[[bool; 2]] {
+        &self.directions[self.span(partition)]
+    }
+
+    /// The partitions of sets have no lists.
+    fn span(&self, partition: u32) -> Range<usize> {
         let at = partition as usize;
-        &self.directions[self.starts[at]..self.starts[at + 1]]
+        self.starts.get(at + 1).map_or(0..0, |end| self.starts[at]..*end)
     }
 
     /// Returns the other end of each of a partition's connections, and whether the partition is the sender.

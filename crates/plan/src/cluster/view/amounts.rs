@@ -9,6 +9,8 @@ use quorate_core::{Name, Resources};
 pub(crate) struct Amounts(Vec<(usize, u64)>);
 
 impl Amounts {
+    pub(crate) const NONE: &Self = &Self(Vec::new());
+
     /// Numbers resources by their position in the sorted `names`, and omits the others.
     pub(crate) fn of(resources: &Resources, names: &[Name]) -> Self {
         let numbered =

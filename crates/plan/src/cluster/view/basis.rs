@@ -21,7 +21,8 @@ pub(crate) fn basis(view: &ClusterView, moves: &[Step]) -> Basis {
         records.insert(Key::partition(&partition.id), partition.version);
         let network = &partition.id.network;
         if let Some(version) = view.networks.get(network) {
-            records.insert(Key::network(network), *version);
+            let key = if view.is_of_set(step.partition) { Key::set } else { Key::network };
+            records.insert(key(network), *version);
         }
         for worker in step.from.into_iter().chain([step.to]) {
             let worker = &view.workers[worker as usize];

@@ -4,7 +4,7 @@
 //! changed keys -> view of the cluster -> for each fleet with a joiner: weighed partitions, counted partitions -> moves
 //! ```
 //!
-//! A fleet's views are copied from the cluster's when it first has a joiner, and again after networks, holds or the
+//! A fleet's views are copied from the cluster's when it first has a joiner, and again after networks, sets, holds or the
 //! boundaries of fleets have changed. Invariant: the moves equal those of newly built views.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -73,7 +73,7 @@ impl FleetViews {
     #[must_use]
     pub fn follow(&mut self, state: &State, changed: &[&Key]) -> bool {
         let Some(extent) = self.cluster.update(state, changed) else { return false };
-        if extent == Extent::All || self.fleets.is_empty() {
+        if matches!(extent, Extent::Members | Extent::All) || self.fleets.is_empty() {
             self.fleets.clear();
             return true;
         }
@@ -122,12 +122,18 @@ impl FleetViews {
 }
 
 impl Part {
-    fn new(cluster: &ClusterView, members: Vec<u32>, workers: &[&WorkerSpec]) -> Self {
-        let partitions = members.iter().map(|it| copy(cluster, *it, None)).collect();
+    fn new(cluster: &ClusterView, mut members: Vec<u32>, workers: &[&WorkerSpec]) -> Self {
+        members.sort_unstable();
+        let first_of_sets = members.partition_point(|member| !cluster.is_of_set(*member));
+        let (of_networks, of_sets) = members.split_at(first_of_sets);
+        let copies = |some: &[u32]| some.iter().map(|it| copy(cluster, *it, None)).collect();
         let mut adjacency = Adjacency::default();
-        adjacency.append(&cluster.adjacency, &members);
+        adjacency.append(&cluster.adjacency, of_networks);
+
         let workers = workers.iter().copied().cloned().collect();
-        let view = ClusterView::index(workers, partitions, adjacency, &cluster.topology.labels);
+        let distance = &cluster.topology.labels;
+        let view =
+            ClusterView::index(workers, copies(of_networks), copies(of_sets), adjacency, distance);
         Self { view, members, has_new_loads: cluster.observed.is_some() }
     }
 
@@ -194,7 +200,8 @@ impl Part {
             let relative = weight.map(|it| it.saturating_mul(count * 1_000_000) / sum);
             partition.observed_ppm = relative.map(|it| u64::try_from(it).unwrap_or(u64::MAX));
         }
-        view.observed = Observed::of(&view.partitions, &view.needs, view.resources.len());
+        view.observed =
+            Observed::of(&view.partitions, view.first_of_sets, &view.needs, view.resources.len());
         view.sums = Sums::of(view);
     }
 
@@ -224,7 +231,7 @@ fn due_fleets<'a>(
 ) -> Vec<(Membership, Vec<&'a WorkerSpec>)> {
     let mut held = BTreeMap::<_, Vec<u32>>::new();
     for partition in holds.held.keys().filter_map(|id| cluster.partition(id)) {
-        held.entry(&cluster.partitions[partition as usize].requires).or_default().push(partition);
+        held.entry(&*cluster.partitions[partition as usize].requires).or_default().push(partition);
     }
     let held = |labels| held.get(labels).map_or(&[][..], Vec::as_slice);
     let workers = cluster.workers.iter().zip(&cluster.sums.holdings.members);
@@ -253,8 +260,7 @@ fn due_fleets<'a>(
 fn split_by_demand(cluster: &ClusterView, fleet: &Membership) -> [Vec<u32>; 2] {
     let all = cluster.requirements.values().enumerate();
     let members = all.filter(|(at, _)| fleet.requirements.contains(at)).flat_map(|(_, it)| it);
-    let mut members: Vec<u32> = members.copied().filter(|it| !fleet.held.contains(it)).collect();
-    members.sort_unstable();
+    let members: Vec<u32> = members.copied().filter(|it| !fleet.held.contains(it)).collect();
     let spec = |partition: &u32| &cluster.partitions[*partition as usize];
     // Anti-affinity groups must stay in one view.
     let constrained =

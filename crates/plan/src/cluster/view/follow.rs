@@ -4,20 +4,23 @@
 //! | --- | --- |
 //! | a partition's location, load or throughput | its connections |
 //! | a worker | its partitions, and a pass over the workers; if it comes or goes, one integer per partition |
-//! | a network | its records, and indexing all partitions again |
+//! | a partition that a set gains or loses | constant; for its first and last, a rebuild |
+//! | a network, or the record of a set | its records, and indexing all partitions again |
 //!
 //! A worker forces a rebuild only if it changes what partitions require, such as the first that declares components.
 //!
-//! Invariant: an updated view equals a rebuilt one, except for its ties and the `rests` flags that the caller set.
+//! Invariant: an updated view equals a rebuilt one, except for its ties, the `rests` flags that the caller set, and the order of
+//! the partitions of sets. That order only breaks ties between moves that are equally good.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     mem,
+    sync::Arc,
 };
 
 use quorate_core::{
-    Connection, ConnectionId, Key, KeyRange, Kind, Load, LoadId, Name, Network, RecordValue, State,
-    Throughput, Worker,
+    Connection, ConnectionId, Key, KeyRange, Kind, Load, LoadId, Name, Network, RecordValue, Set,
+    State, Throughput, Worker,
 };
 
 use super::{
@@ -33,14 +36,27 @@ use crate::cluster::{holds::Holds, placement::ties::Ties};
 pub(crate) enum Extent {
     /// Locations, loads and rates of partitions.
     Partitions,
+    /// Also which partitions the sets have, and so their numbers.
+    Members,
     /// The workers whose records have changed. All workers may have new numbers.
     Workers,
     /// Anything, including the numbers of partitions.
     All,
 }
 
+impl Extent {
+    /// Returns the extent of two updates together.
+    fn with(self, other: Self) -> Self {
+        match (self, other) {
+            (Self::Partitions, extent) | (extent, Self::Partitions) => extent,
+            _ if self == other => self,
+            _ => Self::All,
+        }
+    }
+}
+
 impl ClusterView {
-    /// Applies the `changed` keys of the state that this view was built from: workers, networks, partitions, loads and
+    /// Applies the `changed` keys of the state that this view was built from: workers, sets, networks, partitions, loads and
     /// throughput. Returns false if anything else that matters changed; the view must then be rebuilt.
     #[must_use]
     pub fn follow<'a>(
@@ -50,7 +66,7 @@ impl ClusterView {
     ) -> bool {
         let changed: Vec<&Key> = changed.into_iter().collect();
         let Some(extent) = self.update(state, &changed) else { return false };
-        if extent != Extent::Partitions && self.counted == CountedAt::Target {
+        if matches!(extent, Extent::Workers | Extent::All) && self.counted == CountedAt::Target {
             self.tie(state, &Holds::of(state, state.time_ms()));
         }
         true
@@ -63,6 +79,7 @@ impl ClusterView {
             match key.kind {
                 Kind::Worker => workers.extend(key.id::<Worker>()),
                 Kind::Network => networks.extend(key.id::<Network>()),
+                Kind::Set => networks.extend(key.id::<Set>()),
                 Kind::Connection => networks.extend(key.as_connection().map(|id| id.network)),
                 // Roles and accounts determine which networks a worker may run.
                 Kind::Setting | Kind::Role | Kind::Account => return None,
@@ -72,24 +89,32 @@ impl ClusterView {
         if self.implied.as_ref().is_some_and(|it| it.level != state.level()) {
             return None;
         }
-        let extent = match workers.is_empty() && networks.is_empty() {
+        let mut extent = match workers.is_empty() && networks.is_empty() {
             true => Extent::Partitions,
             false => self.follow_structure(state, workers, &networks)?,
         };
-        let implied = self.implied.clone().unwrap_or_else(|| Implied::of(state));
-        let is_followed = changed.iter().all(|key| match key.kind {
-            Kind::Load => self.follow_load(state, key),
-            Kind::Throughput => self.follow_throughput(state, key),
-            // A changed network has just been read whole.
-            Kind::Partition
-                if key.as_partition().is_some_and(|it| networks.contains(&it.network)) =>
-            {
-                true
+
+        let implied = self.implied.clone().unwrap_or_else(|| Arc::new(Implied::of(state)));
+        for key in changed {
+            match key.kind {
+                Kind::Load => self.follow_load(state, key).then_some(())?,
+                Kind::Throughput => self.follow_throughput(state, key).then_some(())?,
+                // A changed network has just been read whole.
+                Kind::Partition
+                    if key.as_partition().is_some_and(|it| networks.contains(&it.network)) => {}
+                Kind::Partition => {
+                    extent = extent.with(self.follow_partition(state, &implied, key)?)
+                }
+                _ => {}
             }
-            Kind::Partition => self.follow_partition(state, &implied, key),
-            _ => true,
-        });
-        is_followed.then_some(extent)
+        }
+
+        // Like the first load, the last one changes the unit of all usage.
+        if self.observed.is_some() && self.sums.reported == 0 {
+            return None;
+        }
+        self.assume_loads();
+        Some(extent)
     }
 
     /// Adds, replaces and removes (`None`) workers, and drops the ties.
@@ -102,7 +127,7 @@ impl ClusterView {
                 .is_some_and(|name| changes.contains_key(name))
         };
         let known = changes.keys().filter_map(|name| self.worker(name));
-        let members = known.flat_map(|worker| &self.sums.holdings.members[worker as usize]);
+        let members = known.flat_map(|worker| self.sums.holdings.members[worker as usize].iter());
         let affected: Vec<u32> =
             members.chain(self.sums.unplaced.iter().filter(names_one)).copied().collect();
         for &partition in &affected {
@@ -124,7 +149,7 @@ impl ClusterView {
         }
         self.workers = merged.into_iter().map(|(_, spec)| spec).collect();
         if numbers.len() != self.workers.len() || numbers.contains(&None) {
-            self.worker_of.iter_mut().for_each(|it| *it = it.and_then(|at| numbers[at as usize]));
+            self.worker_of = self.worker_of.iter().map(|old| numbers[old? as usize]).collect();
             let mut holdings = mem::take(&mut self.sums.holdings);
             holdings.renumber(self, &numbers);
             self.sums.holdings = holdings;
@@ -145,7 +170,7 @@ impl ClusterView {
         });
     }
 
-    fn locate(&mut self, partition: u32) {
+    pub(super) fn locate(&mut self, partition: u32) {
         let name = self.partitions[partition as usize].worker.as_ref();
         self.worker_of[partition as usize] = name.and_then(|name| self.worker(name));
     }
@@ -159,7 +184,7 @@ impl ClusterView {
         if !networks.is_empty() {
             return self.follow_networks(state, networks).map(|()| Extent::All);
         }
-        let implied = self.implied.as_ref().filter(|it| **it == Implied::of(state))?;
+        let implied = self.implied.as_ref().filter(|it| it.as_ref() == &Implied::of(state))?;
         let read = |name: Name| {
             let spec = record(state, &Key::worker(&name)).map(|it| worker_spec(state, implied, it));
             (name, spec)
@@ -168,41 +193,65 @@ impl ClusterView {
         Some(Extent::Workers)
     }
 
-    /// Rereads all workers, the `changed` networks, and those whose implied requirements have changed.
+    /// Rereads all workers, the `changed` sets and networks, and those whose implied requirements have changed.
     fn follow_networks(&mut self, state: &State, changed: &BTreeSet<Name>) -> Option<()> {
-        let (before, implied) = (self.implied.take()?, Implied::of(state));
-        let mut names = changed.clone();
-        let known = self.partitions.chunk_by(|a, b| a.id.network == b.id.network);
-        names.extend(known.map(|it| it[0].id.network.clone()));
-        let mut partitions = Vec::with_capacity(self.partitions.len());
-        let mut adjacency = Adjacency::default();
-        let mut old = (0..).zip(mem::take(&mut self.partitions)).peekable();
-        for name in &names {
-            let known = std::iter::from_fn(|| old.next_if(|(_, it)| it.id.network == *name));
-            let (numbers, known): (Vec<u32>, Vec<PartitionSpec>) = known.unzip();
-            if !changed.contains(name) && implied.agrees_on(&before, name) {
-                adjacency.append(&self.adjacency, &numbers);
-                partitions.extend(known);
-                continue;
-            }
-            let mut read = from_state::partitions_in(state, self.counted, &implied, name);
-            for spec in &mut read {
-                let found = known.binary_search_by_key(&spec.id.index(), |it| it.id.index()).ok();
-                let same = found.map(|at| &known[at]).filter(|it| it.version == spec.version);
-                spec.rests = same.map_or(spec.rests, |it| it.rests);
-            }
-            let edges =
-                Adjacency::new(&read, &from_state::traffic(state, state.all_in(name))).ok()?;
-            adjacency.append(&edges, &(0..number(read.len())).collect::<Vec<_>>());
-            partitions.extend(read);
+        let before = self.implied.take()?;
+        let implied = Implied::of(state);
+        let mut old: BTreeMap<Name, (Vec<u32>, Vec<PartitionSpec>)> =
+            changed.iter().map(|name| (name.clone(), Default::default())).collect();
+        for (at, spec) in (0..).zip(mem::take(&mut self.partitions)) {
+            old.entry(spec.id.network.clone()).or_default().extend([(at, spec)]);
         }
+
+        let mut partitions = Vec::new();
+        let mut of_sets = Vec::new();
+        let mut adjacency = Adjacency::default();
+        for (name, (numbers, mut specs)) in old {
+            let is_current = !changed.contains(&name) && implied.agrees_on(&before, &name);
+            if !is_current {
+                specs = self.reread(state, &implied, &name, specs);
+            }
+
+            if implied.is_set(&name) {
+                of_sets.append(&mut specs);
+            } else if is_current {
+                adjacency.append(&self.adjacency, &numbers);
+            } else {
+                let traffic = from_state::traffic(state, state.all_in(&name));
+                let edges = Adjacency::new(&specs, &traffic).ok()?;
+                adjacency.append(&edges, &(0..number(specs.len())).collect::<Vec<_>>());
+            }
+            partitions.append(&mut specs);
+        }
+
         let workers = from_state::workers(state, &implied);
-        let mut view = Self::index(workers, partitions, adjacency, &self.topology.labels);
-        (view.counted, view.implied) = (self.counted, Some(implied));
+        let mut view = Self::index(workers, partitions, of_sets, adjacency, &self.topology.labels);
+        view.counted = self.counted;
+        view.implied = Some(Arc::new(implied));
         view.networks = from_state::network_versions(state, self.counted);
         view.settings = mem::take(&mut self.settings);
         *self = view;
         Some(())
+    }
+
+    /// Reads the partitions of a set or network. Those that have not changed keep their `rests` flags.
+    fn reread(
+        &self,
+        state: &State,
+        implied: &Implied,
+        network: &Name,
+        mut known: Vec<PartitionSpec>,
+    ) -> Vec<PartitionSpec> {
+        known.sort_by(|a, b| a.id.cmp(&b.id));
+        let mut read = from_state::partitions_in(state, self.counted, implied, network);
+        for spec in &mut read {
+            if let Ok(at) = known.binary_search_by(|old| old.id.cmp(&spec.id))
+                && known[at].version == spec.version
+            {
+                spec.rests = known[at].rests;
+            }
+        }
+        read
     }
 
     fn follow_load(&mut self, state: &State, key: &Key) -> bool {
@@ -217,8 +266,7 @@ impl ClusterView {
             view.partitions[partition as usize].observed_ppm = observed;
             view.observe(partition);
         });
-        // A deleted load may have been the last observed one, so it forces a rebuild.
-        observed.is_some()
+        true
     }
 
     fn follow_throughput(&mut self, state: &State, key: &Key) -> bool {
@@ -239,31 +287,35 @@ impl ClusterView {
         })
     }
 
-    fn follow_partition(&mut self, state: &State, implied: &Implied, key: &Key) -> bool {
-        let Some(id) = key.as_partition() else { return true };
+    fn follow_partition(&mut self, state: &State, implied: &Implied, key: &Key) -> Option<Extent> {
+        let id = key.as_partition()?;
         let spec =
             record(state, key).and_then(|it| partition_spec(state, self.counted, implied, it));
+        if self.observed.is_none() && spec.as_ref().is_some_and(|it| it.observed_ppm.is_some()) {
+            return None;
+        }
         let (number, spec) = match (self.partition(&id), spec) {
             (Some(number), Some(spec)) => (number, spec),
-            (None, None) => return true,
-            _ => return false,
+            (None, None) => return Some(Extent::Partitions),
+            (None, Some(spec)) => return self.add_to_set(spec).then_some(Extent::Members),
+            (Some(number), None) => return self.remove_from_set(number).then_some(Extent::Members),
         };
+
         let known = &self.partitions[number as usize];
         if known.demand != spec.demand
             || known.apart != spec.apart
             || known.requires != spec.requires
-            || (spec.observed_ppm.is_some() && self.observed.is_none())
         {
-            return false;
+            return None;
         }
         if *known != spec {
             self.replace(number, spec);
         }
-        true
+        Some(Extent::Partitions)
     }
 
     /// Updates a partition's usage from its observed load.
-    fn observe(&mut self, partition: u32) {
+    pub(super) fn observe(&mut self, partition: u32) {
         if let Some(observed) = &mut self.observed {
             observed.update(partition as usize, &self.partitions[partition as usize], &self.needs);
         }
@@ -272,8 +324,6 @@ impl ClusterView {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use quorate_core::{
         Command, EdgeThroughput, Level, ProcessThroughput,
         fixtures::{accept, chain, empty_state, name, partition},

@@ -7,21 +7,24 @@ use std::{
 
 use quorate_core::{
     Connection, ConnectionId, Key, KeyRange, Kind, Level, LoadId, Name, Network, Partition,
-    PartitionId, PartitionState, ProcessEdge, Record, RecordValue, Revision, State, Throughput,
-    Versioned, Worker,
+    PartitionId, PartitionState, ProcessEdge, Record, RecordValue, Revision, Set, State,
+    Throughput, Versioned, Worker,
     access::{PERMISSION_VALUE, permission_label},
     internal::{
         Shard,
         policy::{NETWORK_VALUE, names_networks, network_label, serves},
+        shard_set::{self, former},
     },
     registry::{
-        component::{COMPONENT_VALUE, Declarers, component_label, components, names_components},
+        component::{
+            COMPONENT_VALUE, Declarers, MEMBER_LABEL, component_label, components, names_components,
+        },
         plan::counts_on,
     },
 };
 
 use super::{
-    ClusterError, ClusterView, CountedAt, PartitionSpec, Traffic, Wish, WorkerSpec,
+    ClusterError, ClusterView, CountedAt, Labels, PartitionSpec, Traffic, Wish, WorkerSpec,
     label_index::{ANY_COMPONENT, DECLARED, is_of_component},
 };
 use crate::cluster::holds::Holds;
@@ -38,7 +41,9 @@ impl ClusterView {
     ) -> Result<Self, ClusterError> {
         let mut partitions = partitions_in(state, CountedAt::Target, &Implied::of(state), network);
         if !workers.iter().any(|it| names_networks(&it.labels)) {
-            partitions.iter_mut().for_each(|it| drop(it.requires.remove(&network_label(network))));
+            for partition in &mut partitions {
+                Arc::make_mut(&mut partition.requires).remove(&network_label(network));
+            }
         }
         let without_worker = |it| PartitionSpec { worker: None, leaving: None, rests: false, ..it };
         let partitions = partitions.into_iter().map(without_worker).collect();
@@ -72,10 +77,14 @@ impl ClusterView {
     /// Builds a view of the whole state, without ties.
     pub(crate) fn counted_at(state: &State, counted: CountedAt) -> Result<Self, ClusterError> {
         let implied = Implied::of(state);
-        let (workers, partitions) =
-            (workers(state, &implied), partitions(state, counted, &implied));
-        let mut view = Self::new(workers, partitions, &traffic(state, state.all()))?;
-        (view.counted, view.implied) = (counted, Some(implied));
+        let all = partitions(state, counted, &implied).into_iter();
+        let (of_sets, partitions) = all.partition(|spec| implied.is_set(&spec.id.network));
+        let traffic = traffic(state, state.all());
+
+        let mut view = Self::with_sets(workers(state, &implied), partitions, of_sets, &traffic)?;
+        view.counted = counted;
+        view.implied = Some(Arc::new(implied));
+        view.assume_loads();
         view.networks = network_versions(state, counted);
         Ok(view)
     }
@@ -92,15 +101,34 @@ pub(crate) struct Implied {
     pub(crate) level: Level,
     /// Whether partitions require the components of their processes. They do once any worker declares its own.
     components: bool,
-    /// Networks that the account of some worker may not run.
+    /// Sets and networks that the account of some worker may not run.
     restricted: BTreeSet<Name>,
     /// Networks that some worker does not serve.
     declined: BTreeSet<Name>,
     /// By network: the labels of the components that some worker declares for it. Empty if all workers declare theirs.
     claimed: BTreeMap<Name, BTreeSet<String>>,
+    /// The sets that are records.
+    sets: BTreeMap<Name, ImpliedOfSet>,
+    /// The sets that are still stored as networks. They are placed like networks, and explained like sets.
+    pub(super) former_sets: BTreeSet<Name>,
+}
+
+/// What all partitions of a set have in common.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct ImpliedOfSet {
+    requires: Arc<Labels>,
+    is_named: bool,
 }
 
 impl Implied {
+    pub(super) fn is_set(&self, name: &Name) -> bool {
+        self.sets.contains_key(name)
+    }
+
+    pub(super) fn is_named(&self, name: &Name) -> bool {
+        self.sets.get(name).is_some_and(|set| set.is_named)
+    }
+
     /// Returns whether a network's partitions have the same requirements under both.
     pub(crate) fn agrees_on(&self, other: &Self, network: &Name) -> bool {
         let of = |it: &Self| {
@@ -114,9 +142,8 @@ impl Implied {
             state.records_of(Kind::Worker).filter_map(|(_, it)| Worker::of(&it.value)).collect();
         let workers = || all.iter().copied();
         let is_restricted = |name: &Name| workers().any(|worker| !state.may_run(worker, name));
-        let networks = state.has_accounts().then(|| records::<Network>(state));
-        let names = networks.into_iter().flatten().map(|(name, ..)| name);
-        let restricted = names.filter(is_restricted).collect();
+        let names = if state.has_accounts() { shard_set::names(state) } else { Vec::new() };
+        let restricted: BTreeSet<Name> = names.into_iter().filter(is_restricted).collect();
         let choosy: Vec<&Worker> = workers().filter(|it| names_networks(&it.labels)).collect();
         let networks = (!choosy.is_empty()).then(|| records::<Network>(state));
         let names = networks.into_iter().flatten().map(|(name, ..)| name);
@@ -125,8 +152,25 @@ impl Implied {
         let components = workers().any(|it| names_components(&it.labels));
         let is_mixed = components && workers().any(|worker| !names_components(&worker.labels));
         let claimed = if is_mixed { claimed_components(state) } else { BTreeMap::new() };
-        Self { level: state.level(), components, restricted, declined, claimed }
+
+        let mut sets = BTreeMap::new();
+        for (name, set) in state.all::<Set>() {
+            let mut requires = Labels::from([(member_label(&name), NETWORK_VALUE.to_owned())]);
+            if restricted.contains(&name) {
+                requires.insert(permission_label(&name), PERMISSION_VALUE.to_owned());
+            }
+            sets.insert(name, ImpliedOfSet { requires: requires.into(), is_named: set.is_named });
+        }
+        let networks = state.all::<Network>();
+        let former_sets = networks.filter_map(|(name, network)| former::of(&name, &network.spec));
+        let former_sets = former_sets.map(|set| set.name).collect();
+        Self { level: state.level(), components, restricted, declined, claimed, sets, former_sets }
     }
+}
+
+/// Returns the name of the implied label of the workers that serve a set.
+pub(crate) fn member_label(set: &Name) -> String {
+    format!("{MEMBER_LABEL}{set}")
 }
 
 fn claimed_components(state: &State) -> BTreeMap<Name, BTreeSet<String>> {
@@ -149,6 +193,12 @@ pub(crate) fn worker_spec(
     (name, worker, version): (Name, &Worker, Revision),
 ) -> WorkerSpec {
     let mut labels = worker.labels.clone();
+    labels.retain(|label, _| !label.starts_with(MEMBER_LABEL));
+    // A worker names its set in a label, so it need not be tested for all others.
+    let named = worker.labels.keys().filter_map(|label| Name::new(label.split_once(':')?.1).ok());
+    for set in named.filter(|name| implied.is_set(name) && serves(state, worker, name)) {
+        labels.insert(member_label(&set), NETWORK_VALUE.to_owned());
+    }
     if implied.components && !names_components(&labels) {
         labels.insert(ANY_COMPONENT.to_owned(), String::new());
     }
@@ -161,15 +211,50 @@ pub(crate) fn worker_spec(
             false => labels.remove(&permission_label(network)),
         };
     }
-    let partitions_max = state.settings().worker_partitions_max;
+    // Its session holds its partitions and its own record.
+    let settings = state.settings();
+    let partitions_max = settings.worker_partitions_max.min(settings.session_records_max - 1);
     let (capacity, state) = (worker.capacity.clone(), worker.state);
     WorkerSpec { name, version, capacity, labels, partitions_max, state }
 }
 
-/// Returns the networks' modification revisions, for the basis of moves. Grants have no basis.
+/// Returns the modification revisions of the sets and networks, for the basis of moves. Grants have no basis.
 pub(crate) fn network_versions(state: &State, counted: CountedAt) -> BTreeMap<Name, Revision> {
-    let networks = records::<Network>(state).filter(|_| counted == CountedAt::Target);
-    networks.map(|(name, _, modified)| (name, modified)).collect()
+    if counted == CountedAt::Owner {
+        return BTreeMap::new();
+    }
+    let sets = records::<Set>(state).map(|(name, _, modified)| (name, modified));
+    sets.chain(records::<Network>(state).map(|(name, _, modified)| (name, modified))).collect()
+}
+
+/// Returns the labels that a partition of a network requires, with the implied ones.
+fn required_labels(
+    state: &State,
+    implied: &Implied,
+    id: &PartitionId,
+    partition: &Partition,
+) -> Labels {
+    let mut requires = partition.requires.clone();
+    // The last partitions of a deleted set would otherwise fit every worker, and so join all fleets.
+    if partition.processes.is_empty() && state.get(&Key::network(&id.network)).is_none() {
+        requires.insert(member_label(&id.network), NETWORK_VALUE.to_owned());
+    }
+    if implied.restricted.contains(&id.network) {
+        requires.insert(permission_label(&id.network), PERMISSION_VALUE.to_owned());
+    }
+    if implied.declined.contains(&id.network) {
+        requires.insert(network_label(&id.network), NETWORK_VALUE.to_owned());
+    }
+    if implied.components {
+        let components = required_components(state, id, partition);
+        let claimed = implied.claimed.get(&id.network);
+        let is_claimed = |label: &&String| claimed.is_some_and(|labels| labels.contains(*label));
+        let own = partition.requires.keys().find(|name| is_of_component(name));
+        let declared = own.or_else(|| components.iter().map(|(label, _)| label).find(is_claimed));
+        requires.extend(declared.map(|name| (DECLARED.to_owned(), name.clone())));
+        requires.extend(components);
+    }
+    requires
 }
 
 /// Returns the components that a partition requires, as labels.
@@ -205,7 +290,7 @@ pub(crate) fn partitions_in(
     let records = state.range(&range).filter_map(|(key, record)| typed(key, record));
     let mut partitions: Vec<_> =
         records.filter_map(|it| partition_spec(state, at, implied, it)).collect();
-    partitions.sort_by_cached_key(|it| it.id.index());
+    partitions.sort_by(|a, b| a.id.cmp(&b.id));
     partitions
 }
 
@@ -237,22 +322,10 @@ pub(crate) fn partition_spec(
         CountedAt::Owner => owner,
     };
     let observed_ppm = observed(state, &id);
-    let mut requires = partition.requires.clone();
-    if implied.restricted.contains(&id.network) {
-        requires.insert(permission_label(&id.network), PERMISSION_VALUE.to_owned());
-    }
-    if implied.declined.contains(&id.network) {
-        requires.insert(network_label(&id.network), NETWORK_VALUE.to_owned());
-    }
-    if implied.components {
-        let components = required_components(state, &id, partition);
-        let claimed = implied.claimed.get(&id.network);
-        let is_claimed = |label: &&String| claimed.is_some_and(|labels| labels.contains(*label));
-        let own = partition.requires.keys().find(|name| is_of_component(name));
-        let declared = own.or_else(|| components.iter().map(|(label, _)| label).find(is_claimed));
-        requires.extend(declared.map(|name| (DECLARED.to_owned(), name.clone())));
-        requires.extend(components);
-    }
+    let requires = match implied.sets.get(&id.network) {
+        Some(set) => Arc::clone(&set.requires),
+        None => Arc::new(required_labels(state, implied, &id, partition)),
+    };
     Some(PartitionSpec {
         id,
         version,
@@ -263,6 +336,7 @@ pub(crate) fn partition_spec(
         apart: partition.apart.iter().cloned().chain(shard_groups(partition)).collect(),
         leaving,
         rests: moving || deleted,
+        is_deleted: deleted,
         wish: Wish { target, avoid: None },
     })
 }

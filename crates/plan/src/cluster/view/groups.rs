@@ -19,7 +19,7 @@ pub(crate) struct Groups {
     is_soft: Vec<bool>,
     /// The groups of all partitions, concatenated.
     of: Vec<u32>,
-    /// Each partition's offset in `of`, plus the end. Empty if no partition has a group.
+    /// Each partition's offset in `of`, plus the end. Omits those of sets. Empty if no partition has a group.
     starts: Vec<usize>,
 }
 
@@ -51,10 +51,8 @@ impl Groups {
     /// Returns the groups of a partition.
     pub(crate) fn of(&self, partition: u32) -> &[u32] {
         let at = partition as usize;
-        if self.starts.is_empty() {
-            return &[];
-        }
-        &self.of[self.starts[at]..self.starts[at + 1]]
+        let Some(&end) = self.starts.get(at + 1) else { return &[] };
+        &self.of[self.starts[at]..end]
     }
 
     /// Returns the partitions that are in any group, in ascending order.

@@ -3,9 +3,10 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
+    sync::Arc,
 };
 
-use super::{ClusterView, amounts::Amounts};
+use super::{ClusterView, amounts::Amounts, paged::Paged};
 
 /// Sums by resource. Invariant: none is 0.
 pub(crate) type Totals = BTreeMap<usize, u128>;
@@ -13,10 +14,10 @@ pub(crate) type Totals = BTreeMap<usize, u128>;
 /// The partitions on each worker.
 #[derive(Clone, Default)]
 pub(crate) struct Holdings {
-    /// Each worker's partitions, in arbitrary order.
-    pub(crate) members: Vec<Vec<u32>>,
+    /// Each worker's partitions, in arbitrary order. A plan copies only the lists that it changes.
+    pub(crate) members: Vec<Arc<Vec<u32>>>,
     /// Each partition's index in its worker's `members`.
-    place: Vec<u32>,
+    pub(super) place: Paged<u32>,
     /// Declared demand, by worker, then by resource.
     pub(crate) used: Vec<Totals>,
     /// Observed usage (the demand where none was observed), by worker, then by resource.
@@ -30,8 +31,8 @@ impl Holdings {
     pub(crate) fn empty(view: &ClusterView) -> Self {
         let nothing = vec![Totals::new(); view.workers.len()];
         Self {
-            members: vec![Vec::new(); view.workers.len()],
-            place: vec![0; view.partitions.len()],
+            members: view.workers.iter().map(|_| Arc::default()).collect(),
+            place: Paged::filled(0, view.partitions.len()),
             used: nothing.clone(),
             effective_usage: nothing,
             unconnected: BTreeMap::new(),
@@ -39,7 +40,7 @@ impl Holdings {
     }
 
     pub(crate) fn add(&mut self, view: &ClusterView, partition: u32, worker: u32) {
-        let members = &mut self.members[worker as usize];
+        let members = Arc::make_mut(&mut self.members[worker as usize]);
         self.place[partition as usize] = u32::try_from(members.len()).unwrap_or(u32::MAX);
         members.push(partition);
         add(&mut self.used[worker as usize], view.needs(partition));
@@ -51,7 +52,8 @@ impl Holdings {
 
     /// Removes a partition from the worker that it was last added to.
     pub(crate) fn remove(&mut self, view: &ClusterView, partition: u32, worker: u32) {
-        let (members, place) = (&mut self.members[worker as usize], self.place[partition as usize]);
+        let members = Arc::make_mut(&mut self.members[worker as usize]);
+        let place = self.place[partition as usize];
         members.swap_remove(place as usize);
         if let Some(last) = members.get(place as usize) {
             self.place[*last as usize] = place;
@@ -83,7 +85,8 @@ impl Holdings {
 /// Prints equal holdings identically, regardless of insertion order.
 impl fmt::Debug for Holdings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let members: Vec<_> = self.members.iter().map(BTreeSet::from_iter).collect();
+        let members: Vec<_> =
+            self.members.iter().map(|own| BTreeSet::from_iter(own.iter())).collect();
         f.debug_tuple("Holdings")
             .field(&members)
             .field(&self.used)

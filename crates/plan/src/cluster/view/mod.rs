@@ -1,7 +1,7 @@
 //! The input of placement: a cluster's workers and partitions, addressed by index.
 //!
-//! Invariants: workers are indexed in name order and partitions in id order; a resource has the
-//! same number in needs and capacities; the input is validated once, when the view is built.
+//! Invariants: workers are indexed in name order; the partitions of networks come first, in id order, and then those of
+//! [`sets`], in any; a resource has the same number in needs and capacities; the input is validated once, when the view is built.
 
 mod adjacency;
 pub(crate) mod amounts;
@@ -14,11 +14,16 @@ pub(crate) mod groups;
 pub(crate) mod holdings;
 pub(crate) mod label_index;
 mod observed;
+pub(crate) mod paged;
+mod sets;
 pub(crate) mod sums;
 pub(crate) mod topology;
 pub(crate) mod weights;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use quorate_core::{Key, Name, PartitionId, Resources, Revision, WorkerState};
 
@@ -26,7 +31,8 @@ use super::{
     placement::ties::Ties,
     view::{
         adjacency::Adjacency, amounts::Amounts, fleets::Fleets, from_state::Implied,
-        groups::Groups, label_index::lacked, observed::Observed, sums::Sums, topology::Topology,
+        groups::Groups, label_index::lacked, observed::Observed, paged::Paged, sums::Sums,
+        topology::Topology,
     },
 };
 
@@ -70,8 +76,8 @@ pub struct PartitionSpec {
     pub observed_ppm: Option<u64>,
     /// The current or next owner. `None` if the partition is unowned.
     pub worker: Option<Name>,
-    /// The labels that its worker must have.
-    pub requires: BTreeMap<String, String>,
+    /// The labels that its worker must have. The partitions of a set share them.
+    pub requires: Arc<BTreeMap<String, String>>,
     /// The partition's anti-affinity groups within its network. No two members of a group may share
     /// a worker.
     pub apart: BTreeSet<Name>,
@@ -80,6 +86,8 @@ pub struct PartitionSpec {
     /// Whether the partition is exempt from optional moves, because it is moving or in its
     /// cooldown.
     pub rests: bool,
+    /// Whether it was deleted, and its owner has yet to release it.
+    pub is_deleted: bool,
     /// The placement preference that applies when the partition needs a worker.
     pub wish: Wish,
 }
@@ -94,10 +102,11 @@ impl PartitionSpec {
             demand,
             observed_ppm: None,
             worker: None,
-            requires: BTreeMap::new(),
+            requires: Arc::default(),
             apart: BTreeSet::new(),
             leaving: None,
             rests: false,
+            is_deleted: false,
             wish: Wish::default(),
         }
     }
@@ -166,13 +175,16 @@ pub struct ClusterView {
     /// The worker that moving partitions are charged to.
     pub(super) counted: CountedAt,
     /// The implied labels of workers and partitions. `None` if the view was not built from a whole state.
-    pub(super) implied: Option<Implied>,
+    pub(super) implied: Option<Arc<Implied>>,
     /// Sorted by name.
     pub(super) workers: Vec<WorkerSpec>,
-    /// Sorted by id.
     pub(super) partitions: Vec<PartitionSpec>,
-    /// The partitions with each set of required labels, in ascending order.
-    pub(super) requirements: BTreeMap<Labels, Vec<u32>>,
+    /// The number of the first partition of a set. Those before it are sorted by id.
+    pub(super) first_of_sets: u32,
+    /// The numbers of the partitions of sets.
+    pub(super) of_sets: BTreeMap<PartitionId, u32>,
+    /// The partitions with each set of required labels.
+    pub(super) requirements: BTreeMap<Labels, BTreeSet<u32>>,
     /// The resources that any partition needs.
     pub(super) resources: Vec<Name>,
     /// Declared demand, by partition.
@@ -182,14 +194,14 @@ pub struct ClusterView {
     /// Capacity, by worker. An absent resource is unlimited.
     pub(super) capacity: Vec<Amounts>,
     /// The worker of each partition. `None` if it is unowned or its worker is unknown.
-    pub(super) worker_of: Vec<Option<u32>>,
+    pub(super) worker_of: Paged<Option<u32>>,
     pub(super) adjacency: Adjacency,
     /// The topology of the workers.
     pub(super) topology: Topology,
     /// The anti-affinity groups.
     pub(super) groups: Groups,
     /// The number of each partition's network. Empty if there is only one.
-    network_of: Vec<u32>,
+    pub(super) network_of: Vec<u32>,
     /// What the ownership policies say.
     pub(super) ties: Ties,
     /// The fleet of each worker.
@@ -198,7 +210,7 @@ pub struct ClusterView {
     pub(super) sums: Sums,
     /// The byte limits for the records of grants. `None` means unlimited.
     pub(super) bytes: Option<Bytes>,
-    /// The modification revisions of the networks, where known.
+    /// The modification revisions of the sets and networks, where known.
     pub(super) networks: BTreeMap<Name, Revision>,
     /// The modification revisions of the settings that limit workers, where known.
     pub(super) settings: Vec<(Key, Revision)>,
@@ -208,7 +220,7 @@ pub struct ClusterView {
 #[derive(Debug, Clone)]
 pub(super) struct Bytes {
     /// The record size of each partition, excluding the owner's name.
-    pub(super) need: Vec<u64>,
+    pub(super) need: Paged<u64>,
     /// For each worker, the bytes that its name adds to each record.
     pub(super) extra: Vec<u64>,
     /// Each worker's remaining budget.
@@ -233,32 +245,52 @@ impl ClusterView {
     /// [`ClusterError`] if a worker or partition occurs twice, or traffic refers to an unknown
     /// partition.
     pub fn new(
+        workers: Vec<WorkerSpec>,
+        partitions: Vec<PartitionSpec>,
+        traffic: &[Traffic],
+    ) -> Result<Self, ClusterError> {
+        Self::with_sets(workers, partitions, Vec::new(), traffic)
+    }
+
+    /// Like `new`, with the partitions of sets.
+    fn with_sets(
         mut workers: Vec<WorkerSpec>,
         mut partitions: Vec<PartitionSpec>,
+        mut of_sets: Vec<PartitionSpec>,
         traffic: &[Traffic],
     ) -> Result<Self, ClusterError> {
         workers.sort_by(|a, b| a.name.cmp(&b.name));
         partitions.sort_by(|a, b| a.id.cmp(&b.id));
+        of_sets.sort_by(|a, b| a.id.cmp(&b.id));
         if let Some(two) = workers.windows(2).find(|two| two[0].name == two[1].name) {
             return Err(ClusterError::WorkerTwice(two[0].name.clone()));
         }
         if let Some(two) = partitions.windows(2).find(|two| two[0].id == two[1].id) {
             return Err(ClusterError::PartitionTwice(two[0].id.clone()));
         }
-        for (what, count) in [("workers", workers.len()), ("partitions", partitions.len())] {
+        let partition_count = partitions.len() + of_sets.len();
+        for (what, count) in [("workers", workers.len()), ("partitions", partition_count)] {
             u32::try_from(count).map_err(|_| ClusterError::TooMany { what })?;
         }
         let adjacency = Adjacency::new(&partitions, traffic)?;
-        Ok(Self::index(workers, partitions, adjacency, &DISTANCE_LABELS.map(str::to_owned)))
+        let distance = DISTANCE_LABELS.map(str::to_owned);
+        Ok(Self::index(workers, partitions, of_sets, adjacency, &distance))
     }
 
-    /// Indexes input that is sorted and valid.
+    /// Indexes valid input. The workers and `partitions` must be sorted.
     pub(super) fn index(
         workers: Vec<WorkerSpec>,
-        partitions: Vec<PartitionSpec>,
+        mut partitions: Vec<PartitionSpec>,
+        mut of_sets: Vec<PartitionSpec>,
         adjacency: Adjacency,
         distance: &[String],
     ) -> Self {
+        let groups = Groups::new(&partitions);
+        let first_of_sets = number(partitions.len());
+        let ids = of_sets.iter().map(|spec| spec.id.clone());
+        let numbers_of_sets = ids.zip(first_of_sets..).collect();
+        partitions.append(&mut of_sets);
+
         let resources = resources(&partitions);
         let counted = Name::new(COUNTED).expect("the constant is a valid name");
         let uncounted = !resources.is_empty();
@@ -268,18 +300,19 @@ impl ClusterView {
             false => Amounts::from_iter([(0, 1)]),
         };
         let needs: Vec<Amounts> = partitions.iter().map(need).collect();
-        let observed = Observed::of(&partitions, &needs, resources.len());
+        let observed = Observed::of(&partitions, first_of_sets, &needs, resources.len());
         let network_of = networks(&partitions);
         let index = |name: &Name| workers.binary_search_by(|worker| worker.name.cmp(name)).ok();
         let owner = |it: &PartitionSpec| it.worker.as_ref().and_then(index).map(number);
         let worker_of = partitions.iter().map(owner).collect();
-        let groups = Groups::new(&partitions);
         let mut view = Self {
             counted: CountedAt::Target,
             implied: None,
             requirements: requirements(&partitions),
             workers,
             partitions,
+            first_of_sets,
+            of_sets: numbers_of_sets,
             resources,
             needs,
             observed,
@@ -339,7 +372,7 @@ impl ClusterView {
         &self.workers
     }
 
-    /// Returns the partitions, sorted by id.
+    /// Returns the partitions, by index.
     #[must_use]
     pub fn partitions(&self) -> &[PartitionSpec] {
         &self.partitions
@@ -354,7 +387,9 @@ impl ClusterView {
     /// Returns the index of a partition.
     #[must_use]
     pub fn partition(&self, id: &PartitionId) -> Option<u32> {
-        self.partitions.binary_search_by(|it| it.id.cmp(id)).ok().map(number)
+        let sorted = &self.partitions[..self.first_of_sets as usize];
+        let found = sorted.binary_search_by(|it| it.id.cmp(id)).ok().map(number);
+        found.or_else(|| self.of_sets.get(id).copied())
     }
 
     /// Returns the distance between two workers: 0 for the same worker, 1 if all topology labels
@@ -376,8 +411,12 @@ impl ClusterView {
         true
     }
 
-    /// Returns a partition's observed usage by resource, or its demand if none was observed.
+    /// Returns a partition's observed usage by resource, or its demand if none was observed. One that was removed has none, so
+    /// that the partitions which replace it go to its worker.
     pub(super) fn effective_usage(&self, partition: u32) -> &Amounts {
+        if self.is_removed(partition) {
+            return Amounts::NONE;
+        }
         &self.observed.as_ref().map_or(&self.needs, |it| &it.usage)[partition as usize]
     }
 
@@ -386,7 +425,7 @@ impl ClusterView {
         self.network_of
             .get(partition as usize)
             .copied()
-            .filter(|_| self.neighbors(partition).is_empty())
+            .filter(|_| self.neighbors(partition).is_empty() && !self.is_removed(partition))
     }
 
     /// Returns a partition's declared demand, by resource.
@@ -428,12 +467,16 @@ pub(super) fn number(at: usize) -> u32 {
     u32::try_from(at).unwrap_or(u32::MAX)
 }
 
-/// Numbers the networks of sorted partitions. Empty if there is only one.
+/// Numbers the sets and networks of partitions. Empty if there is only one.
 fn networks(partitions: &[PartitionSpec]) -> Vec<u32> {
-    let networks = partitions.chunk_by(|a, b| a.id.network == b.id.network);
-    let numbers: Vec<u32> =
-        (0..).zip(networks).flat_map(|(at, it)| it.iter().map(move |_| at)).collect();
-    if numbers.last() == Some(&0) { Vec::new() } else { numbers }
+    let mut known = BTreeMap::new();
+    let mut numbers = Vec::with_capacity(partitions.len());
+    for run in partitions.chunk_by(|a, b| a.id.network == b.id.network) {
+        let next = number(known.len());
+        let network = *known.entry(&run[0].id.network).or_insert(next);
+        numbers.extend(run.iter().map(|_| network));
+    }
+    if known.len() > 1 { numbers } else { Vec::new() }
 }
 
 fn resources(partitions: &[PartitionSpec]) -> Vec<Name> {
@@ -444,8 +487,8 @@ fn resources(partitions: &[PartitionSpec]) -> Vec<Name> {
     distinct.into_iter().cloned().collect()
 }
 
-fn requirements(partitions: &[PartitionSpec]) -> BTreeMap<Labels, Vec<u32>> {
+fn requirements(partitions: &[PartitionSpec]) -> BTreeMap<Labels, BTreeSet<u32>> {
     let mut members = BTreeMap::<&Labels, Vec<u32>>::new();
-    (0..).zip(partitions).for_each(|(at, it)| members.entry(&it.requires).or_default().push(at));
-    members.into_iter().map(|(labels, members)| (labels.clone(), members)).collect()
+    (0..).zip(partitions).for_each(|(at, it)| members.entry(&*it.requires).or_default().push(at));
+    members.into_iter().map(|(labels, all)| (labels.clone(), all.into_iter().collect())).collect()
 }

@@ -1,6 +1,8 @@
 //! Turns declared needs and reported loads into the usage that balancing evens out.
 
-use std::cmp::Reverse;
+use std::{cmp::Reverse, collections::BTreeMap};
+
+use quorate_core::Name;
 
 use super::{PartitionSpec, amounts::Amounts};
 
@@ -19,14 +21,17 @@ pub(crate) struct Observed {
     pub(crate) usage: Vec<Amounts>,
     /// By resource: how many units of usage make one unit of need. Without it, half of a need of 1 would be 0.
     pub(crate) scales: Vec<u64>,
-    /// By resource: the mean need of the partitions that declare any.
+    /// By resource: the mean need of the networks' partitions that declare any.
     typical: Amounts,
+    /// By named set: the load of its partitions that have reported none.
+    pub(super) assumed_ppm: BTreeMap<Name, u64>,
 }
 
 impl Observed {
     /// Returns `None` if no partition has a reported load.
     pub(crate) fn of(
         partitions: &[PartitionSpec],
+        first_of_sets: u32,
         needs: &[Amounts],
         resources: usize,
     ) -> Option<Self> {
@@ -34,7 +39,8 @@ impl Observed {
         let mut scales = vec![PPM; resources];
         let mut sums = vec![0; resources];
         let mut users = vec![0_usize; resources];
-        for (resource, need) in needs.iter().flat_map(Amounts::iter) {
+        let of_networks = ..first_of_sets as usize;
+        for (resource, need) in needs[of_networks].iter().flat_map(Amounts::iter) {
             sums[resource] += need;
             users[resource] += 1;
             if need > SCALED_MAX.into() {
@@ -42,7 +48,8 @@ impl Observed {
             }
         }
 
-        let declaring = partitions.iter().filter(|it| !it.demand.is_empty()).count() as u128;
+        let declaring = partitions[of_networks].iter().filter(|it| !it.demand.is_empty());
+        let declaring = declaring.count() as u128;
         let mean = |sum: u128| match declaring {
             0 => 1,
             _ => u64::try_from(sum.div_ceil(declaring)).unwrap_or(u64::MAX),
@@ -52,7 +59,8 @@ impl Observed {
         common.truncate(TYPICAL_RESOURCES_MAX);
         let typical = common.into_iter().map(|it| (it, mean(sums[it]))).collect();
 
-        let mut observed = Self { usage: vec![Amounts::default(); needs.len()], scales, typical };
+        let usage = vec![Amounts::default(); needs.len()];
+        let mut observed = Self { usage, scales, typical, assumed_ppm: BTreeMap::new() };
         partitions.iter().enumerate().for_each(|(at, it)| observed.update(at, it, needs));
         Some(observed)
     }
@@ -61,7 +69,8 @@ impl Observed {
     pub(crate) fn update(&mut self, at: usize, partition: &PartitionSpec, needs: &[Amounts]) {
         let (needs, ppm) = match partition.observed_ppm {
             Some(ppm) if partition.demand.is_empty() => (&self.typical, ppm.max(IDLE_PPM)),
-            ppm => (&needs[at], ppm.unwrap_or(PPM)),
+            Some(ppm) => (&needs[at], ppm),
+            None => (&needs[at], *self.assumed_ppm.get(&partition.id.network).unwrap_or(&PPM)),
         };
         let usage = needs.iter().map(|(resource, need)| {
             let scaled =

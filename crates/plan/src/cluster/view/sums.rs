@@ -4,7 +4,9 @@
 //! Invariant: the sums always match the view. A partition or edge is subtracted before it changes,
 //! and added again afterwards.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_core::Name;
 
 use super::{ClusterView, holdings::Holdings};
 
@@ -32,8 +34,31 @@ pub(crate) struct Sums {
     pub(crate) rates: u128,
     /// The total traffic cost: rates times distances.
     pub(crate) traffic: u128,
-    /// The traffic cost of each partition's own edges.
+    /// The traffic cost of each partition's own edges. Omits the partitions of sets.
     pub(crate) costs: Vec<u128>,
+    /// The number of partitions with a reported load.
+    pub(crate) reported: usize,
+    /// By set that has partitions.
+    pub(crate) by_set: BTreeMap<Name, SetSums>,
+}
+
+/// Sums over the partitions of one set.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct SetSums {
+    pub(crate) partitions: usize,
+    /// How many of them have a reported load.
+    pub(crate) reported: usize,
+    /// The sum of those loads.
+    load_ppm: u128,
+}
+
+impl SetSums {
+    /// Returns the mean reported load with five significant bits, so that few reports change it.
+    pub(crate) fn rough_mean_ppm(&self) -> Option<u64> {
+        let mean = u64::try_from(self.load_ppm.checked_div(self.reported as u128)?).ok()?;
+        let dropped_bits = (u64::BITS - mean.leading_zeros()).saturating_sub(5);
+        Some((mean >> dropped_bits) << dropped_bits)
+    }
 }
 
 impl Sums {
@@ -45,7 +70,7 @@ impl Sums {
                 .partition_numbers()
                 .filter(|it| view.neighbors(*it).len() > HUB_DEGREE)
                 .collect(),
-            costs: vec![0; view.partitions.len()],
+            costs: vec![0; view.first_of_sets as usize],
             ..Self::default()
         };
         for partition in view.partition_numbers() {
@@ -58,7 +83,16 @@ impl Sums {
 
     fn add(&mut self, view: &ClusterView, partition: u32) {
         view.effective_usage(partition).iter().for_each(|(at, it)| self.effective_usage[at] += it);
-        if view.partitions[partition as usize].leaving.is_some() {
+        let spec = &view.partitions[partition as usize];
+        self.reported += usize::from(spec.observed_ppm.is_some());
+        if view.is_of_set(partition) {
+            let set = self.by_set.entry(spec.id.network.clone()).or_default();
+            set.partitions += 1;
+            set.reported += usize::from(spec.observed_ppm.is_some());
+            set.load_ppm += u128::from(spec.observed_ppm.unwrap_or(0));
+        }
+
+        if spec.leaving.is_some() {
             self.leaving.insert(partition);
         }
         let Some(worker) = view.worker_of[partition as usize] else {
@@ -73,6 +107,14 @@ impl Sums {
 
     fn remove(&mut self, view: &ClusterView, partition: u32) {
         view.effective_usage(partition).iter().for_each(|(at, it)| self.effective_usage[at] -= it);
+        let spec = &view.partitions[partition as usize];
+        self.reported -= usize::from(spec.observed_ppm.is_some());
+        if let Some(set) = self.by_set.get_mut(&spec.id.network) {
+            set.partitions -= 1;
+            set.reported -= usize::from(spec.observed_ppm.is_some());
+            set.load_ppm -= u128::from(spec.observed_ppm.unwrap_or(0));
+        }
+
         self.unplaced.remove(&partition);
         self.leaving.remove(&partition);
         self.mislabelled.remove(&partition);
@@ -120,6 +162,20 @@ impl ClusterView {
         self.sums = sums;
     }
 
+    /// Counts a partition without edges that has just got its number.
+    pub(super) fn add_to_sums(&mut self, partition: u32) {
+        let mut sums = std::mem::take(&mut self.sums);
+        sums.add(self, partition);
+        self.sums = sums;
+    }
+
+    /// Stops counting a partition without edges that is about to lose its number.
+    pub(super) fn subtract_from_sums(&mut self, partition: u32) {
+        let mut sums = std::mem::take(&mut self.sums);
+        sums.remove(self, partition);
+        self.sums = sums;
+    }
+
     /// Updates the sums for an edge whose rate changed from `before` to `now`.
     pub(crate) fn recount(&mut self, (one, other): (u32, u32), before: i64, now: i64) {
         let mut sums = std::mem::take(&mut self.sums);
@@ -153,7 +209,7 @@ mod tests {
             state: WorkerState::Active,
         };
         let spec = |number| PartitionSpec {
-            requires: zone(number),
+            requires: std::sync::Arc::new(zone(number)),
             ..PartitionSpec::new(id(number), Revision(1), Resources::default())
         };
         let traffic: Vec<_> =

@@ -2,13 +2,17 @@
 //!
 //! If a worker does not limit a resource that others limit, the mean of their capacities is used. A resource that no worker
 //! limits is ignored, unless no resource is limited at all: then each worker counts as having an equal share of the total
-//! usage.
+//! usage. Sets and networks have separate workers, so a limit on one kind never makes the other's resources count for nothing.
 
 use std::collections::BTreeMap;
+
+use quorate_core::internal::shard_set::SHARDS;
 
 use super::{ClusterView, UNLIMITED};
 
 const PPM: u128 = 1_000_000;
+/// A worker may have very few shards, so its usual weight is counted in thousandths of one.
+const SHARD_PARTS: u128 = 1_000;
 
 /// The effective capacities of a view's workers, in units of usage.
 #[derive(Debug, Clone)]
@@ -16,6 +20,8 @@ pub(crate) struct Weights<'a> {
     view: &'a ClusterView,
     /// By resource: the weight of a worker that does not limit it. Never 0.
     usual: Vec<u128>,
+    /// The resource that the partitions of sets need.
+    shards: Option<usize>,
 }
 
 /// The workers that limit one resource.
@@ -29,18 +35,31 @@ impl<'a> Weights<'a> {
     pub(crate) fn of(view: &'a ClusterView) -> Self {
         let takers: Vec<u32> = view.worker_numbers().filter(|it| view.is_active(*it)).collect();
         let limiting = limiting(view, &takers);
-        let usual = |resource: usize| match limiting.get(&resource) {
-            Some(it) => it.weight / it.workers,
-            None if !limiting.is_empty() => UNLIMITED,
-            None => view.sums.effective_usage[resource] / (takers.len().max(1) as u128),
-        };
-        Self { view, usual: (0..view.resources.len()).map(|it| usual(it).max(1)).collect() }
+        let shards = view.resources.iter().position(|name| name.as_str() == SHARDS);
+        let networks_have_limits = limiting.keys().any(|resource| Some(*resource) != shards);
+
+        let mut weights = Self { view, usual: Vec::new(), shards };
+        for (resource, total) in view.sums.effective_usage.iter().enumerate() {
+            let parts = weights.parts(resource);
+            let usual = match limiting.get(&resource) {
+                Some(it) => it.weight * parts / it.workers,
+                None if networks_have_limits && Some(resource) != shards => UNLIMITED,
+                None => total * parts / (takers.len().max(1) as u128),
+            };
+            weights.usual.push(usual.max(1));
+        }
+        weights
+    }
+
+    /// Returns how many units of a resource's usual weight make one unit of usage.
+    fn parts(&self, resource: usize) -> u128 {
+        if Some(resource) == self.shards { SHARD_PARTS } else { 1 }
     }
 
     /// Returns the load that this usage of one resource is for a worker, in parts per million.
     pub(crate) fn load(&self, worker: u32, resource: usize, usage: u128) -> u64 {
         match self.view.capacity(worker, resource) {
-            UNLIMITED => share(usage, self.usual[resource]),
+            UNLIMITED => share(usage * self.parts(resource), self.usual[resource]),
             capacity => share(usage, capacity * scale(self.view, resource)),
         }
     }
@@ -56,7 +75,8 @@ impl<'a> Weights<'a> {
             let declared = limiting.get(&resource).copied().unwrap_or_default();
             let others =
                 self.usual[resource].saturating_mul(workers.len() as u128 - declared.workers);
-            share(usage, others.saturating_add(declared.weight))
+            let parts = self.parts(resource);
+            share(usage * parts, others.saturating_add(declared.weight * parts))
         };
         usage.map(load).max().unwrap_or(0)
     }

@@ -123,7 +123,7 @@ fn carry_out<'a>(board: &mut Board<'a>, one: &Move) {
     assert_ne!(Some(&one.to), partition.worker.as_ref(), "{one:?} goes nowhere");
     let to = board.workers[&one.to];
     assert_eq!(to.state, WorkerState::Active, "{one:?}");
-    for (key, value) in &partition.requires {
+    for (key, value) in partition.requires.iter() {
         assert_eq!(to.labels.get(key), Some(value), "{one:?}");
     }
     board.places.insert(id, Some(one.to.clone()));

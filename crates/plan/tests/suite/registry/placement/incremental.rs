@@ -5,15 +5,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use proptest::prelude::*;
 use quorate_core::{
     Command, EdgeThroughput, Key, Level, Load, LoadId, Name, Partition, PartitionId,
-    PartitionState, ProcessThroughput, RegisterWorker, Stamp, State, Term, Throughput, Worker,
-    WorkerState, apply,
+    PartitionState, ProcessThroughput, RegisterWorker, SetCommand, Stamp, State, Term, Throughput,
+    Worker, WorkerState, apply,
     dataflow::definition::NetworkOptions,
-    fixtures::{accept, chain, empty_state, name, open_session, resources},
+    fixtures::{
+        accept, chain, create_named_set, empty_state, name, open_session, register_member,
+        resources,
+    },
     internal::{define_network, owned_by},
     registry::plan::Basis,
 };
 use quorate_plan::{
-    cluster::{BalancePolicy, Candidate, ClusterView, Wish, grant, place},
+    cluster::{BalancePolicy, Candidate, ClusterView, Wish, explain, grant, place, rebalance},
     internal::{FleetViews, Holds, Joiners, Restraints, rebalance_within, share_with},
 };
 
@@ -300,5 +303,52 @@ fn a_mass_loss_is_judged_within_its_fleet() {
     for lost in 1..=12 {
         take(&mut state, [Step::Expire(2 * (lost - 1))]);
         assert_eq!(Holds::of(&state, 0).mass_losses.len(), usize::from(lost > 6), "{lost} lost");
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(32))]
+
+    /// Only the order of a set's partitions may differ, which explanations and loads do not show.
+    #[test]
+    fn a_view_that_follows_partitions_of_sets_needs_no_rebuild_and_equals_a_new_one(
+        steps in prop::collection::vec((0..5_u8, any::<bool>(), 1..6_u8, 0..2_000_000_u64), 1..40),
+    ) {
+        let mut state = cluster(3, [1, 3]);
+        for set in ["a", "p"] {
+            create_named_set(&mut state, set, 3);
+            register_member(&mut state, set, "x", Some(5));
+            register_member(&mut state, set, "y", None);
+        }
+        take(&mut state, [Step::GrantAll, Step::Load(0, 1)]);
+        let mut views = Views::of(&state);
+
+        for (kind, is_first, number, load_ppm) in steps {
+            let set = name(if is_first { "a" } else { "p" });
+            let own = vec![format!("t{number}")];
+            let load = (LoadId::Partition(PartitionId::named(set.clone(), &own[0]).unwrap()), Load { load_ppm });
+            let command = match kind {
+                0 | 1 => Command::Set(SetCommand::Change { name: set, add: own, remove: Vec::new() }),
+                2 => Command::Set(SetCommand::Change { name: set, add: Vec::new(), remove: own }),
+                _ => Command::ReportLoads { loads: vec![load] },
+            };
+            let from = state.revision().next();
+            let stamp = Stamp::at(state.time_ms());
+            apply(&mut state, stamp, &command);
+            take(&mut state, [Step::ReleaseAll, Step::GrantAll].into_iter().filter(|_| load_ppm % 2 == 0));
+            let changes = state.history().from(from).flat_map(|event| event.changes.iter());
+            let keys: Vec<Key> = changes.map(|change| change.key.clone()).collect();
+            prop_assert!(views.follow(&state, &keys));
+
+            let policy = BalancePolicy::default();
+            let fresh = Views::of(&state);
+            for (followed, new) in [(&views.owners, &fresh.owners), (&views.targets, &fresh.targets)] {
+                prop_assert_eq!(followed.partitions().len(), new.partitions().len());
+                prop_assert_eq!(rebalance(followed, &policy).before, rebalance(new, &policy).before);
+                for spec in new.partitions() {
+                    prop_assert_eq!(explain(followed, &policy, &spec.id), explain(new, &policy, &spec.id));
+                }
+            }
+        }
     }
 }

@@ -62,7 +62,7 @@ fn partition(at: u32, workers: usize, most: u64) -> impl Strategy<Value = Partit
         move |(demand, home, requires, apart, rests, observed_ppm)| PartitionSpec {
             observed_ppm,
             worker: home.map(|home| name(&format!("w{home}"))),
-            requires,
+            requires: requires.into(),
             apart,
             rests,
             ..PartitionSpec::new(id(at), Revision(u64::from(at)), demand)

@@ -8,7 +8,7 @@
 //! 0 1 7                                             traffic between two of them
 //! ```
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 pub(crate) use quorate_core::fixtures::name;
 use quorate_core::{PartitionId, Resources, Revision, WorkerState};
@@ -88,7 +88,7 @@ fn partition(index: &str, words: &[&str]) -> PartitionSpec {
             ("on", _) => partition.worker = Some(name(words.next().unwrap())),
             ("needs", _) => {
                 let (key, value) = words.next().unwrap().split_once('=').unwrap();
-                partition.requires.insert(key.to_owned(), value.to_owned());
+                Arc::make_mut(&mut partition.requires).insert(key.to_owned(), value.to_owned());
             }
             ("apart", _) => _ = partition.apart.insert(name(words.next().unwrap())),
             ("rests", _) => partition.rests = true,

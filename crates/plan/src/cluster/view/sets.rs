@@ -1,0 +1,157 @@
+//! The partitions of sets in a view, which come and go one by one.
+//!
+//! They follow those of networks, and have neither connections nor groups. So a new one takes the next number, and the last one
+//! takes the number of one that is removed. Neither touches any other.
+
+use quorate_core::{
+    Name, PartitionId,
+    access::permission_label,
+    internal::{policy::NETWORK_VALUE, shard_set::former::in_shards},
+};
+
+use super::{ClusterView, PartitionSpec, amounts::Amounts, from_state::member_label, number};
+
+impl ClusterView {
+    /// Returns whether a partition belongs to a set that is a record.
+    pub(crate) fn is_of_set(&self, partition: u32) -> bool {
+        partition >= self.first_of_sets
+    }
+
+    /// Returns whether a partition was removed from its set, and its owner has yet to release it.
+    pub(crate) fn is_removed(&self, partition: u32) -> bool {
+        self.is_of_set(partition) && self.partitions[partition as usize].is_deleted
+    }
+
+    /// Counts the partitions of a set or network.
+    pub(crate) fn count_in(&self, network: &Name) -> usize {
+        if let Some(set) = self.sums.by_set.get(network) {
+            return set.partitions;
+        }
+        let sorted = &self.partitions[..self.first_of_sets as usize];
+        sorted.partition_point(|spec| spec.id.network <= *network)
+            - sorted.partition_point(|spec| spec.id.network < *network)
+    }
+
+    /// Adds a partition to a set. Returns false unless the set has another like it, since resources and fleets may change then.
+    pub(super) fn add_to_set(&mut self, spec: PartitionSpec) -> bool {
+        let Some(model) = self.members_of(&spec.id.network).next() else { return false };
+        let model = model as usize;
+        if self.partitions[model].demand != spec.demand {
+            return false;
+        }
+
+        let new = number(self.partitions.len());
+        let Some(alike) = self.requirements.get_mut(&*spec.requires) else { return false };
+        alike.insert(new);
+        self.of_sets.insert(spec.id.clone(), new);
+        self.partitions.push(spec);
+        self.needs.push(self.needs[model].clone());
+        self.worker_of.push(None);
+        self.sums.holdings.place.push(0);
+        if let Some(&network) = self.network_of.get(model) {
+            self.network_of.push(network);
+        }
+        if let Some(observed) = &mut self.observed {
+            observed.usage.push(Amounts::default());
+        }
+
+        self.locate(new);
+        self.observe(new);
+        self.add_to_sums(new);
+        true
+    }
+
+    /// Removes a partition. Returns false if it is not of a set, or the last of its set.
+    pub(super) fn remove_from_set(&mut self, partition: u32) -> bool {
+        let at = partition as usize;
+        if !self.is_of_set(partition) || self.count_in(&self.partitions[at].id.network) == 1 {
+            return false;
+        }
+
+        let last = number(self.partitions.len() - 1);
+        self.unindex(partition);
+        if last != partition {
+            self.unindex(last);
+        }
+
+        self.partitions.swap_remove(at);
+        self.needs.swap_remove(at);
+        self.worker_of.swap_remove(at);
+        self.sums.holdings.place.swap_remove(at);
+        if !self.network_of.is_empty() {
+            self.network_of.swap_remove(at);
+        }
+        if let Some(observed) = &mut self.observed {
+            observed.usage.swap_remove(at);
+        }
+        self.ties.swap_remove(partition, last);
+
+        if let Some(moved) = self.partitions.get(at) {
+            self.of_sets.insert(moved.id.clone(), partition);
+            if let Some(alike) = self.requirements.get_mut(&*moved.requires) {
+                alike.insert(partition);
+            }
+            self.add_to_sums(partition);
+        }
+        true
+    }
+
+    /// Lets each partition of a named set that has no reported load count as its set's average. As a fully loaded one, a new
+    /// partition would push others off its worker.
+    pub(super) fn assume_loads(&mut self) {
+        let (Some(implied), Some(observed)) = (&self.implied, &mut self.observed) else { return };
+
+        let mut outdated = Vec::new();
+        let before = std::mem::take(&mut observed.assumed_ppm);
+        for (name, set) in self.sums.by_set.iter().filter(|(name, _)| implied.is_named(name)) {
+            let mean_ppm = set.rough_mean_ppm();
+            observed.assumed_ppm.extend(mean_ppm.map(|ppm| (name.clone(), ppm)));
+            if set.reported < set.partitions && before.get(name).copied() != mean_ppm {
+                outdated.push(name.clone());
+            }
+        }
+
+        let is_unreported = |member: &u32| self.partitions[*member as usize].observed_ppm.is_none();
+        let members = outdated.iter().flat_map(|set| self.members_of(set));
+        for partition in members.filter(is_unreported).collect::<Vec<_>>() {
+            self.change(partition, |view| view.observe(partition));
+        }
+    }
+
+    /// Returns a label that a partition requires, as explanations name it. Of a set that is stored as a network, that is membership.
+    pub(crate) fn shown_label(&self, partition: u32, name: &str, value: &str) -> String {
+        let network = &self.partitions[partition as usize].id.network;
+        if self.is_former_set(network) && name != permission_label(network) {
+            return format!("{}={NETWORK_VALUE}", member_label(network));
+        }
+        format!("{name}={value}")
+    }
+
+    /// Like `shown_label`, for an amount of a resource.
+    pub(crate) fn shown_amount(&self, partition: u32, resource: usize, amount: u64) -> (Name, u64) {
+        let resource = &self.resources[resource];
+        match self.is_former_set(&self.partitions[partition as usize].id.network) {
+            true => in_shards(resource, amount),
+            false => (resource.clone(), amount),
+        }
+    }
+
+    fn is_former_set(&self, network: &Name) -> bool {
+        self.implied.as_ref().is_some_and(|implied| implied.former_sets.contains(network))
+    }
+
+    fn members_of<'a>(&'a self, set: &'a Name) -> impl Iterator<Item = u32> + 'a {
+        let from_first = self.of_sets.range(PartitionId::new(set.clone(), 0)..);
+        from_first.take_while(move |(id, _)| id.network == *set).map(|(_, partition)| *partition)
+    }
+
+    /// Takes a partition out of everything that holds its number.
+    fn unindex(&mut self, partition: u32) {
+        self.subtract_from_sums(partition);
+        let spec = &self.partitions[partition as usize];
+        self.of_sets.remove(&spec.id);
+        if let Some(alike) = self.requirements.get_mut(&*spec.requires) {
+            alike.remove(&partition);
+        }
+    }
+}
