@@ -71,6 +71,7 @@ fn seeds_or(usual: Range<u64>) -> Range<u64> {
     from.parse().unwrap()..to.parse().unwrap()
 }
 
+#[expect(clippy::print_stdout, reason = "the report of a test")]
 fn check_seeds(variant: Variant, seeds: Range<u64>) {
     if let Ok(filter) = tracing_subscriber::EnvFilter::try_from_default_env() {
         let logger = tracing_subscriber::fmt().with_env_filter(filter).without_time();
