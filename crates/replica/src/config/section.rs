@@ -191,8 +191,8 @@ impl Default for Raft {
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Limits {
-    /// Maximum request size in bytes. A request that describes a network may be eight times as
-    /// large.
+    /// Maximum request size in bytes. A request that describes a network or lists the names of
+    /// shards may be eight times as large.
     #[serde(deserialize_with = "bytes")]
     pub request_bytes_max: usize,
     /// The largest write through etcd's API, at most `request_bytes_max`. Default: 1.5 MiB, as in etcd.

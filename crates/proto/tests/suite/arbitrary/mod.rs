@@ -401,7 +401,9 @@ fn partition_status() -> impl Strategy<Value = PartitionStatus> {
 fn partition_id() -> impl Strategy<Value = PartitionId> {
     prop_oneof![
         (name(), any::<u32>()).prop_map(|(network, index)| PartitionId::new(network, index)),
-        (name(), "[a-zö/ %]{1,12}").prop_map(|(set, text)| PartitionId::named(set, &text).unwrap()),
+        (name(), "[a-zö/ %]{1,12}").prop_map(
+            |(set, text)| PartitionId::named(set, &text).expect("the pattern is a name's")
+        ),
     ]
 }
 

@@ -3,7 +3,7 @@
 use quorate_core::{
     Command, Key, Record, Set, SetCommand, ShardSetOptions,
     fixtures::{name, partition},
-    internal::policy::PolicyRecord,
+    internal::{policy::PolicyRecord, shard_set::Members},
 };
 
 use super::Golden;
@@ -19,6 +19,11 @@ pub(super) fn add(golden: &mut Golden) {
         SetCommand::Convert(name("s")),
     ];
     golden.add("sets.commands", &commands.map(Command::Set));
+    let mut basis = Members::default();
+    basis.toggle(&partition("s/7"));
+    basis.toggle(&partition("s/acme"));
+    let sync = SetCommand::Sync { name: name("s"), add: vec!["a".into()], remove: vec![], basis };
+    golden.add("sets.sync", &Command::Set(sync));
 
     let mut set = Set::default();
     set.is_named = true;
