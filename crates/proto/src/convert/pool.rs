@@ -136,6 +136,7 @@ pub(super) fn allocation_message(id: &AllocationId, allocation: &Allocation) -> 
         revocation,
         required: allocation.required,
         part: id.part,
+        token: grant.map_or(0, |grant| grant.epoch.token()),
     }
 }
 

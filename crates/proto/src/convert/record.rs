@@ -348,6 +348,7 @@ fn partition_message(id: &PartitionId, partition: &Partition) -> v1::Partition {
         load_ppm: partition.load_ppm,
         owner: owner.map(|owner| owner.worker.as_str().to_owned()).unwrap_or_default(),
         epoch: partition.epoch.map(Into::into),
+        token: partition.epoch.map_or(0, |epoch| epoch.token()),
         state: partition.state.number(),
         owner_session: owner.map(|owner| owner.session.into()),
         target: name_or_empty(partition.target.as_ref()),
