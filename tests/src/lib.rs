@@ -54,6 +54,11 @@ pub struct Pools;
 #[doc = include_str!("../../docs/guides/shards.md")]
 pub struct Shards;
 
+/// The example of docs/guides/named-shards.md.
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/guides/named-shards.md")]
+pub struct NamedShards;
+
 /// The program of docs/start/embed.md.
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/start/embed.md")]

@@ -152,7 +152,7 @@ async fn every_scenario_of_the_shared_table_holds() {
                 let shards = copy.shards.clone();
                 copy.stop = Some(tokio::spawn(async move { shards.stop().await.unwrap() }));
             } else if let Some(name) = step["give_back"].as_str() {
-                let number = step["shard"].as_u64().unwrap().try_into().unwrap();
+                let number: u32 = step["shard"].as_u64().unwrap().try_into().unwrap();
                 copies[name].shards.router().guard(number).unwrap().give_back("planted");
             } else {
                 until(&format!("{}: {step}", scenario["name"]), async || {
