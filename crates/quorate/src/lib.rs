@@ -127,6 +127,7 @@ pub mod internal {
         host::Probe,
         mirror::LiveMirror,
         shards::external::{enroll, find_set},
+        shards::map::destination,
         shards::refusal::{Refusal, is_lasting_rejection},
         shards::router::{guard_holding, number_of_key, route_holding},
         shards::shard::{guard_of, lease_ends, loaded_in, task_released},

@@ -139,7 +139,8 @@ fn shard_route(record: &Record) -> Option<&Route> {
 }
 
 /// Returns where to send requests. An owner that is loading holds them until it serves.
-fn destination(route: &Route) -> Option<&Endpoint> {
+#[must_use]
+pub fn destination(route: &Route) -> Option<&Endpoint> {
     let accepts = matches!(route.state, RouteState::Loading | RouteState::Serving);
     route.owner.as_ref().filter(|it| accepts && !it.address.is_empty())
 }

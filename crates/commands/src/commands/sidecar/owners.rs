@@ -5,15 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate::internal::LiveMirror;
+use quorate::internal::{LiveMirror, destination};
 use quorate_client::{
     Client, Error,
     internal::{LogLimit, view_filter},
 };
-use quorate_core::{
-    Key, Kind, RecordValue as _,
-    streams::view::{Route, RouteState},
-};
+use quorate_core::{Key, Kind, RecordValue as _, streams::view::Route};
 use quorate_platform::log;
 
 use super::{
@@ -76,8 +73,7 @@ impl OwnerMap {
 
 /// During a resize, a new shard has its parent's owner.
 fn entry(route: &Route) -> Owner {
-    let accepts = matches!(route.state, RouteState::Loading | RouteState::Serving);
-    let owner = route.owner.as_ref().filter(|owner| accepts && !owner.address.is_empty());
+    let owner = destination(route);
     let is_split = route.served_by == route.partition;
     let standbys = route.standbys.iter().filter(|_| is_split).map(|standby| StandbyEntry {
         worker: standby.worker.to_string(),
