@@ -405,13 +405,41 @@ pub(super) fn is_transient(error: &Error) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use quorate_core::fixtures::{chain, name};
+    use quorate_core::{
+        fixtures::{chain, name},
+        internal::shard_set::ShardSet,
+    };
     use quorate_testkit::{
         SimCluster,
         internal::{cancelling, simulated},
     };
 
     use super::{super::links::Links, *};
+
+    /// Only a cluster of 0.6.0 merges shards, so a partition with two processes stands in for that.
+    #[tokio::test(crate = "simulated")]
+    async fn a_merged_partition_is_given_back_without_an_event() {
+        let cluster = SimCluster::serving(1).await;
+        let client = cluster.client();
+        let mut spec = chain("n", 2).spec;
+        spec.policy.partitions = 1;
+        client.apply_network(&name("n"), spec).await.unwrap();
+
+        let profile = WorkerProfile { address: "w:7400".into(), ..WorkerProfile::default() };
+        let mode = Mode::Set { set: ShardSet::new("n", 2).unwrap(), is_resizable: false };
+        let ttl = Duration::from_secs(10);
+        let mut worker =
+            Worker::new(&client, &name("w"), profile, ttl, mode, HolderOptions::default());
+        while !worker.holder.lifecycle.holds_any() {
+            worker.advance().await.unwrap();
+        }
+        while let Some(directive) = worker.holder.directive() {
+            if let Directive::Own(partition, epoch, step) = directive {
+                assert!(worker.event(&partition, epoch, &step).unwrap().is_none());
+            }
+        }
+        assert!(!worker.holder.lifecycle.holds_any());
+    }
 
     #[tokio::test(crate = "simulated")]
     async fn grants_and_links_survive_cancellation() {
