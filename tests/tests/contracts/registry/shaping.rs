@@ -129,13 +129,15 @@ async fn splits_and_merges_keep_each_process_in_exactly_one_partition() {
 
     let ids: Vec<String> = ["net/0", "net/1"].map(str::to_owned).into();
     let merge = v1::MergePartitionsRequest { partitions: ids.clone(), context: None };
+    let others = [2, 3].map(|it| partition(&one.view().state, it));
     let merged = service.merge(merge).await.unwrap().into_inner().reshaping.unwrap();
     assert_eq!((merged.partitions_before, merged.partitions_after), (4, 3));
-    // The last partition takes the freed number. Its old one stays until its owner releases it.
-    let gone = |state: &State| state.partition(&id(3)).is_none();
-    let releasing = partition(&one.view().state, 3);
+    assert_eq!([2, 3].map(|it| partition(&one.view().state, it)), others);
+    // The merged partition stays until its owner releases it.
+    let gone = |state: &State| state.partition(&id(1)).is_none();
+    let releasing = partition(&one.view().state, 1);
     assert_eq!(releasing.state, PartitionState::Deleted);
-    let release = Command::ReleasePartition { id: id(3), epoch: releasing.epoch.unwrap() };
+    let release = Command::ReleasePartition { id: id(1), epoch: releasing.epoch.unwrap() };
     done(one, release).await;
     until_state(one, gone).await;
     assert_placed_once(&one.view().state, places, since);
