@@ -18,7 +18,7 @@ mod handoff;
 mod held_guards;
 mod job;
 mod keys;
-mod map;
+pub(crate) mod map;
 pub(crate) mod metrics;
 mod owner;
 mod pace;
