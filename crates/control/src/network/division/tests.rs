@@ -332,5 +332,5 @@ fn level_12_closes_gaps_and_its_plans_cannot_reuse_a_number_later() {
     let rejection = apply(&mut cluster.state, at, &planned).outcome.result.unwrap_err();
     assert_eq!(rejection.reason, Reason::StalePlan);
     cluster.apply();
-    assert_eq!(cluster.numbers(), [0, 1, 4]);
+    assert_eq!(cluster.numbers(), [0, 1, 3], "the tombstone has the number 2");
 }
