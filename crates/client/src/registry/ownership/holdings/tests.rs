@@ -50,6 +50,8 @@ fn step() -> impl Strategy<Value = Step> {
 struct Model {
     revision: u64,
     record: Option<Partition>,
+    /// Whether its name has returned, so that the request to release is final.
+    has_returned: bool,
     changes: VecDeque<Option<Partition>>,
     releases: VecDeque<OwnedPartition>,
     answers: VecDeque<OwnedPartition>,
@@ -89,6 +91,7 @@ impl Model {
         Self {
             revision: 1,
             record: None,
+            has_returned: false,
             changes: VecDeque::new(),
             releases: VecDeque::new(),
             answers: VecDeque::new(),
@@ -132,6 +135,7 @@ impl Model {
 
     /// The ownership ends.
     fn relinquish(&mut self) {
+        self.has_returned = false;
         self.change(|record, _| {
             record.owner = None;
             if record.state != PartitionState::Deleted {
@@ -160,7 +164,9 @@ impl Model {
             Step::AskBack if state == Some(PartitionState::Assigned) => {
                 self.change(|record, _| record.state = PartitionState::Releasing);
             }
-            Step::KeepAfterAll if state == Some(PartitionState::Releasing) => {
+            Step::KeepAfterAll
+                if state == Some(PartitionState::Releasing) && !self.has_returned =>
+            {
                 self.change(|record, _| record.state = PartitionState::Assigned);
             }
             Step::ChangeProcesses if self.is_owned() => self.change(|record, epoch| {
@@ -179,6 +185,7 @@ impl Model {
                 self.change(|record, _| record.state = PartitionState::Deleted);
             }
             Step::AddAgain if state == Some(PartitionState::Deleted) => {
+                self.has_returned = true;
                 self.change(|record, _| record.state = PartitionState::Releasing);
             }
             Step::TakeAway if self.is_owned() => self.relinquish(),
