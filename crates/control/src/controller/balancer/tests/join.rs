@@ -1,8 +1,9 @@
 //! Workers that join get their share promptly, with few moves and without churn.
 
 use quorate_core::{
-    Command, Connection, Resources,
+    Command, Connection, Resources, SetCommand,
     fixtures::{chain, name, resources},
+    internal::shard_set::SETS_LABEL,
     registry::plan::Basis,
 };
 
@@ -91,12 +92,20 @@ fn rolling_restarts_end_even_at_any_pace_and_any_number_of_times() {
 #[test]
 fn another_service_with_the_same_components_makes_no_deploy_a_crash_loop() {
     for (label, value) in [("shards:", "64"), ("quorate.serves:", "yes")] {
-        let labels = |service: &str| vec![(format!("{label}{service}"), value.to_owned())];
-        let mut network = shards("carts", 64, &cpu());
-        if label == "shards:" {
-            network.spec.processes.iter_mut().for_each(|it| it.requires.extend(labels("carts")));
+        let knows_sets = (SETS_LABEL.0.to_owned(), SETS_LABEL.1.to_owned());
+        let labels = |service: &str| {
+            vec![(format!("{label}{service}"), value.to_owned()), knows_sets.clone()]
+        };
+        let is_set = label == "shards:";
+        let mut cluster = Simulation::new((!is_set).then(|| shards("carts", 64, &cpu())));
+        if is_set {
+            let options = Default::default();
+            cluster.apply(Command::Set(SetCommand::Create {
+                name: name("carts"),
+                count: Some(64),
+                options,
+            }));
         }
-        let mut cluster = Simulation::new([network]);
         cluster.labels = labels("other");
         cluster.start("carts-a");
         cluster.labels = labels("carts");
