@@ -251,7 +251,7 @@ fn partitions() {
     assert!(message.contains("its load") || message.contains("exactly one partition"), "{message}");
     let mut state = sound();
     write(&mut state, key(Kind::Partition, "n/1"), None);
-    says(&violation(&state), "its partitions are 0..2");
+    says(&violation(&state), "it has 2 partitions");
 }
 
 /// `a` is in one partition, `b` and `c` are in the other.
