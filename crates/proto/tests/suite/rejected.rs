@@ -179,7 +179,7 @@ fn watches_name_their_fields() {
     assert_eq!(field::<_, WatchSpec>(kinds), "filter.kinds[1]");
     let network = filter(v1::WatchFilter { network: "a/b".into(), ..default() });
     assert_eq!(field::<_, WatchSpec>(network), "filter.network");
-    for partition in ["net", "net/", "net/01", "/0", "net/x"] {
+    for partition in ["net", "net/", "net/a\tb", "/0", "net/0->net/1"] {
         let partition = filter(v1::WatchFilter { partition: partition.into(), ..default() });
         assert_eq!(field::<_, WatchSpec>(partition), "filter.partition");
     }

@@ -8,7 +8,7 @@ use quorate_client::{ClientConfig, SessionOptions, WorkerProfile};
 use quorate_core::{
     Pool, Tenant,
     fixtures::{name, resources},
-    internal::shard_set::shard_set_label,
+    internal::shard_set::{SETS_LABEL, shard_set_label},
 };
 use quorate_node::config::SecurityMode;
 use quorate_testkit::{
@@ -104,7 +104,8 @@ async fn a_tenant_resizes_its_set_although_another_has_a_worker_with_its_label()
     let shards = set.serve_at("127.0.0.1:1").await.unwrap();
 
     let session = ads.open_session(SessionOptions::default()).await.unwrap();
-    let labels = [(shard_set_label(&name("shop-carts")), "2".to_owned())].into();
+    let knows_sets = (SETS_LABEL.0.to_owned(), SETS_LABEL.1.to_owned());
+    let labels = [(shard_set_label(&name("shop-carts")), "2".to_owned()), knows_sets].into();
     let profile =
         WorkerProfile { address: "127.0.0.1:2".into(), labels, ..WorkerProfile::default() };
     ads.register_worker(&name("ads-1"), session.id(), profile).await.unwrap();
