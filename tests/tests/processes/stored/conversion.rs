@@ -1,7 +1,10 @@
 //! A shard set that a release stored as a network is shown as a set, and becomes a record without a change of its owners.
 
 use anyhow::{Context as _, Result, ensure};
-use quorate_core::internal::shard_set::SETS_LABEL;
+use quorate_core::{
+    SessionId,
+    internal::shard_set::{ShardSet, WorkerOptions},
+};
 use quorate_tests::wait::until_ok;
 use serde_json::{Value, json};
 
@@ -35,12 +38,24 @@ impl Sets {
             objects.retain(|row| !self.has(&row["name"]));
         }
         for object in objects {
-            if line == "partition list" && self.has(&object["network"]) {
-                remove(object, &OF_PROCESSES);
+            self.hide_in(line.strip_suffix(" list").unwrap_or_default(), object);
+            let changes = object.get_mut("changes").and_then(Value::as_array_mut);
+            for change in changes.into_iter().flatten() {
+                let kind = change["kind"].as_str().unwrap_or_default().to_owned();
+                self.hide_in(&kind, &mut change["value"]);
             }
-            if line == "worker list" && object["components"] == json!(["shard"]) {
-                remove(object, &["components", "labels"]);
-            }
+        }
+    }
+
+    fn hide_in(&self, kind: &str, record: &mut Value) {
+        let set_of = |field: &str, separator: char| {
+            record[field].as_str().and_then(|id| id.split(separator).next()).into()
+        };
+        match kind {
+            "partition" if self.has(&record["network"]) => remove(record, &OF_PROCESSES),
+            "replicas" if self.has(&set_of("partition", '/')) => remove(record, &["processes"]),
+            "worker" if self.has(&set_of("name", '.')) => remove(record, &["components", "labels"]),
+            _ => {}
         }
     }
 
@@ -52,7 +67,6 @@ impl Sets {
             for change in changes {
                 if change["kind"] == "partition" && self.has(&change["value"]["network"]) {
                     remove(change, &["created", "modified", "version"]);
-                    remove(&mut change["value"], &OF_PROCESSES);
                 }
             }
         }
@@ -85,17 +99,21 @@ pub(crate) fn wait_converted(member: &Member, set: &Value) -> Result<()> {
 pub(crate) fn convert_in_place(member: &Member) -> Result<()> {
     let before = facts(member)?;
     ensure!(records(member, "set")?.is_empty(), "a set was taken from its old workers");
-    for record in records(member, "worker")? {
-        let mut worker = record["value"].clone();
-        worker["labels"][SETS_LABEL.0] = SETS_LABEL.1.into();
-        let [name, session, address, labels] =
-            ["name", "session", "address", "labels"].map(|field| worker[field].take());
-        let request =
-            json!({ "name": name, "session": session, "address": address, "labels": labels });
-        post(member, "worker/register", &request)?;
-    }
-
     for set in member.succeed("shards list")?.json()? {
+        let name = set["name"].as_str().context("a set has a name")?;
+        let stored = ShardSet::new(name, serde_json::from_value(set["initial_count"].clone())?)?;
+        let options = WorkerOptions { is_resizable: true, ..WorkerOptions::default() };
+        let labels = stored.registration("any", &options, SessionId::default())?.labels;
+
+        for worker in member.succeed("worker list")?.json()? {
+            if worker["name"].as_str().is_some_and(|it| it.starts_with(&stored.worker_prefix())) {
+                let mut request = json!({ "labels": labels });
+                for field in ["name", "session", "address"] {
+                    request[field] = worker[field].clone();
+                }
+                post(member, "worker/register", &request)?;
+            }
+        }
         wait_converted(member, &set["name"])?;
     }
     let after = facts(member)?;

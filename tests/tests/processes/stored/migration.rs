@@ -64,6 +64,12 @@ impl Migration {
                     changes.retain(|it| !is_link(it));
                 }
             }
+            // The gateway of etcd's API sends numbers as text.
+            if let Some(revision) = is.pointer_mut("/header/revision")
+                && revision.as_str().and_then(|it| it.parse().ok()) > Some(self.released)
+            {
+                *revision = self.released.to_string().into();
+            }
             for field in ["/used_bytes", "/store_used_bytes", "/class_bytes/data"] {
                 let Some((is, was)) = is.pointer_mut(field).zip(was.pointer(field)) else {
                     continue;

@@ -168,7 +168,7 @@ fn keys_and_settings() {
     says(&with(Kind::Setting, "value_bytes_max", Record::Setting("0".into())), "is valid");
     says(&with(Kind::Setting, "unknown", Record::Setting("1".into())), "is valid");
     let partition = Record::Partition(Arc::new(partition(&sound(), "n/0")));
-    says(&with(Kind::Partition, "n/00", partition.clone()), "the key is canonical");
+    says(&with(Kind::Partition, "n/", partition.clone()), "the key is canonical");
     says(&with(Kind::Partition, "m/0", partition), "without a network");
     let mut state = sound();
     Arc::make_mut(&mut state.settings).value_bytes_max = 98;
