@@ -257,6 +257,7 @@ impl<'a> Attempts<'a> {
                             | Reason::QuotaExceeded
                             | Reason::LimitExceeded
                             | Reason::NotFound
+                            | Reason::PreconditionFailed
                             | Reason::PermissionDenied
                     )
                 );
