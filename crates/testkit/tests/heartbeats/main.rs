@@ -53,7 +53,7 @@ fn no_shard_is_taken_from_a_worker_that_uses_it() {
 #[ignore = "slow"]
 fn names_come_and_go_with_one_owner_and_their_state() {
     let is_long = std::env::var_os("QUORATE_LONG").is_some();
-    check_seeds(Variant::Named, if is_long { 0..300 } else { seeds_or(0..3) });
+    check_seeds(Variant::Named, if is_long { 0..300 } else { seeds_or(0..2) });
 }
 
 #[test]

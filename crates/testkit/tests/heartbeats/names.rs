@@ -31,6 +31,10 @@ pub(crate) async fn run(world: World) -> Verdict {
         operator.copies.push(Copy::start(&world, operator.cluster.program(), &name));
     }
     operator.check_calm_changes(&editor).await;
+    // Faults would only obscure what went wrong without them.
+    if world.has_findings() {
+        return world.verdict();
+    }
 
     world.set_calm(false);
     let editing = tokio::spawn(editor.run());

@@ -241,6 +241,10 @@ impl World {
         }
     }
 
+    pub(crate) fn has_findings(&self) -> bool {
+        !self.0.lock().verdict.findings.is_empty()
+    }
+
     pub(crate) fn verdict(&self) -> Verdict {
         self.ledger().check_loads();
         self.collect_findings();
