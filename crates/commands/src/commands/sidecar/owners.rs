@@ -121,10 +121,13 @@ mod tests {
         cluster.restart(MemberId(1)).await.unwrap();
 
         let client = cluster.client();
-        client.create_shard_set(&set, 2, ShardSetOptions::default()).await.unwrap();
+        let service = cluster.program().connect();
+        let shards = service.shards("s", 2).resizable().serve_at("a").await.unwrap();
         until_count(&mut map, 2).await;
-        client.resize_shard_set(&set, 4).await.unwrap();
+        service.shards("s", 4).resize().await.unwrap();
         until_count(&mut map, 4).await;
+
+        shards.stop().await;
         client.delete_shard_set(&set).await.unwrap();
         client.create_shard_set(&set, 3, ShardSetOptions::default()).await.unwrap();
         until_count(&mut map, 3).await;
