@@ -387,6 +387,7 @@ class Plain(Views, unittest.TestCase):
         with shard_set(self.cluster, "large", 1_100, "a") as workers:
             self.show("network/large")
             self.shows("^500 of 1,100 partitions are loaded", "#extent")
+            self.shows("^large.a 1,100$", ".lane[data-owner='large.a']")
             self.click("#extent button")
             self.shows("1.25 of 1,100 shown", "#routes .pager")
             self.find("input[name=filter]").send_keys("large/999")

@@ -10,6 +10,8 @@ import { WHOLE_HISTORY, chooseStart, readNotices, replay, withinHistory } from "
 /** @typedef {{ network?: string, partition?: string }} Scope Neither: all that the account may read. */
 
 const REDRAW_MS = 1_000;
+/** The partitions of a larger shard set are counted by its workers, instead of being read. */
+const READ_MAX = 1_000;
 
 export class Timeline {
   #scope;
@@ -113,26 +115,51 @@ async function countOwners({ network, partition }, access, signal) {
     const { records, revision } = await call("store/range", { selector: { kind: "partition", key: partition } }, signal);
     return { counts: new Map(records.map((record) => [ownerOf(record.value), 1])), revision };
   }
-  if (!network && access.readsAll("workers") && access.readsAll("networks")) return countByWorkers(signal);
+  if (access.readsAll("workers") && (network ? await isLargeSet(network, signal) : access.readsAll("networks"))) return countByWorkers(network, signal);
 
   const { partitions, revision } = await callList("partition/list", { network }, signal).catch(orIfMissing({ partitions: [], revision: 0 }));
   const byOwner = [...Map.groupBy(partitions, ownerOf)];
   return { counts: new Map(byOwner.map(([owner, owned]) => [owner, owned.length])), revision };
 }
 
+/** @type {(selector: object, signal: AbortSignal) => Promise<number>} */
+const countRecords = async (selector, signal) => (await call("store/range", { selector, count_only: true }, signal)).count;
+
+/** @type {(name: string, signal: AbortSignal) => Promise<boolean>} */
+const isLargeSet = async (name, signal) =>
+  await countRecords({ kind: "set", key: name }, signal) > 0 && await countRecords({ kind: "partition", prefix: `${name}/` }, signal) > READ_MAX;
+
 /**
- * Counts all partitions without reading them.
+ * The workers that own shards of a set. Such a worker owns nothing else.
+ * @param {string} set
+ * @param {{ owners: any[], revision: number }} all
  * @param {AbortSignal} signal
  */
-async function countByWorkers(signal) {
-  const countAll = async () => (await call("store/range", { selector: { kind: "partition", prefix: "" }, count_only: true }, signal)).count;
+async function ownersIn(set, { owners, revision }, signal) {
+  const found = [];
+  // The name alone does not decide: `carts.eu.a` may serve `carts` or `carts.eu`.
+  for (const worker of owners.filter(({ name }) => name.startsWith(`${set}.`))) {
+    const { routes } = await call("partition/list-routes", { network: set, worker: worker.name, at_revision: revision, page_size: 1 }, signal);
+    if (routes.length > 0) found.push(worker);
+  }
+  return found;
+}
+
+/**
+ * Counts partitions without reading them.
+ * @param {string | undefined} set Empty: all partitions.
+ * @param {AbortSignal} signal
+ */
+async function countByWorkers(set, signal) {
+  const countAll = () => countRecords({ kind: "partition", prefix: set ? `${set}/` : "" }, signal);
   for (;;) {
     const all = await countAll();
     const { workers, revision } = await callList("worker/list", {}, signal);
     // The two calls read different revisions, so they fit together only if no partition came or went.
     if (all !== await countAll()) continue;
 
-    const owners = workers.filter((worker) => worker.partitions > 0);
+    let owners = workers.filter((worker) => worker.partitions > 0);
+    if (set) owners = await ownersIn(set, { owners, revision }, signal);
     const owned = owners.reduce((sum, worker) => sum + worker.partitions, 0);
     return { counts: new Map([[NO_OWNER, all - owned], ...owners.map((worker) => [worker.name, worker.partitions])]), revision };
   }
