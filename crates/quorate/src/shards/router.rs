@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use quorate_client::{ErrorKind, internal::Successor};
+use quorate_client::{ErrorKind, Reason, internal::Successor};
 use quorate_core::{Name, PartitionId};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
@@ -211,6 +211,8 @@ impl Router {
             Ok(routes) => {
                 routes.value.is_empty().then(|| "it was removed, or has not been added".to_owned())
             }
+            // Coordinators without named sets take no such id.
+            Err(error) if error.reason() == Some(Reason::InvalidField) => Some(NO_SET.to_owned()),
             Err(error) => (error.kind() == ErrorKind::NotFound).then(|| NO_SET.to_owned()),
         }
     }

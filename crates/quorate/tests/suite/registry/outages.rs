@@ -6,9 +6,9 @@ use std::{
 };
 
 use quorate::{Client, Shard, ShardEvent, StatefulShards, pools::PoolChange};
-use quorate_core::{MemberId, fixtures::name};
+use quorate_core::{Key, Level, MemberId, fixtures::name};
 use quorate_testkit::{
-    SimCluster,
+    SimCluster, SimOptions,
     internal::{simulated, soon, until},
 };
 use tokio::{
@@ -106,6 +106,27 @@ async fn an_owner_does_not_resume_what_was_deleted_while_it_was_suspended() {
     let router = shards.router();
     let (route, _) = tokio::join!(router.route("k"), soon("the loss", shards.lost()));
     assert!(route.is_err());
+}
+
+#[tokio::test(crate = "simulated")]
+async fn an_upgrade_that_converts_the_set_keeps_its_epoch_and_unsaved_state() {
+    let options = SimOptions { members: 1, ..SimOptions::default() };
+    let mut cluster = SimCluster::start_at(Level::SERVED_MIN, options).await.unwrap();
+    cluster.wait_until_serving().await;
+    let client = connect(&cluster);
+    let shards = counter(client.clone()).await;
+    let epoch = local(&shards.router(), "k").await.epoch();
+
+    cluster.replace(MemberId(1), Level::NEWEST).unwrap();
+    cluster.restart(MemberId(1)).await.unwrap();
+    until("the conversion", async || client.get(Key::set(&name("s"))).await.ok()?.value).await;
+    sleep(SECOND).await;
+
+    let shard = local(&shards.router(), "k").await;
+    assert_eq!((shard.epoch(), shards.state(&shard).1.load(SeqCst)), (epoch, 1));
+    drop(shard);
+    assert!(shards.is_ready());
+    shards.stop().await.unwrap();
 }
 
 #[tokio::test(crate = "simulated")]

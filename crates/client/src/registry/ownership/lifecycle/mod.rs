@@ -584,8 +584,7 @@ impl Lifecycle {
         }
 
         match entry.departure {
-            // A removed partition has no status that could show the error.
-            Some(Departure::GiveBack(error)) if !entry.partition.is_removed => {
+            Some(Departure::GiveBack(error)) => {
                 self.notices.push(Notice::GiveBack(entry.partition, error))
             }
             _ if entry.is_requested || self.stop.is_none() || self.is_drained => {
