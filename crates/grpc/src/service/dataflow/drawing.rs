@@ -1,6 +1,9 @@
 //! Graph layouts of networks, for the web UI.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use quorate_core::{
     Key, KeyRange, Kind, Name, NetworkSpec, PartitionId, ProcessEdge, Record, State, Versioned,
@@ -33,8 +36,9 @@ impl Graph {
         let (partitions, connections) = (of(Kind::Partition), of(Kind::Connection));
         let partitions =
             state.range(&partitions).filter_map(|(key, _)| Some(key.as_partition()?.index()));
-        let numbers: BTreeMap<u32, usize> =
-            partitions.enumerate().map(|(at, index)| (index, at)).collect();
+        // Keys are sorted as text, with 10 before 2, and the boxes by number.
+        let partitions: BTreeSet<u32> = partitions.collect();
+        let numbers: BTreeMap<u32, usize> = partitions.into_iter().zip(0..).collect();
         let id = |index: &u32| PartitionId::new(network.clone(), *index).to_string();
         let line = |(key, found): (&Key, &Arc<Versioned<Record>>)| {
             let (ends, Record::Connection(connection)) = (key.as_connection()?, &found.value)
@@ -79,4 +83,27 @@ impl Graph {
 /// Clamps a length to its wire type. Layouts have no negative lengths.
 fn pixels(length: i64) -> u32 {
     u32::try_from(length).unwrap_or(if length < 0 { 0 } else { u32::MAX })
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_core::{
+        Command,
+        fixtures::{accept, chain, empty_state, name},
+    };
+
+    use super::*;
+
+    #[test]
+    fn lines_join_the_right_partitions_when_numbers_have_two_digits() {
+        let mut state = empty_state();
+        let mut network = chain("m", 12);
+        network.spec.connections.truncate(2);
+        // Processes are sorted by id: p0, p1, p10, p11, p2, and so on.
+        accept(&mut state, &Command::ApplyNetwork(network));
+
+        let graph = Graph::of_partitions(&state, &name("m"));
+        let ends = graph.lines.iter().map(|(from, to, _)| [&graph.ids[*from], &graph.ids[*to]]);
+        assert_eq!(ends.collect::<Vec<_>>(), [["m/0", "m/1"], ["m/1", "m/4"]]);
+    }
 }
