@@ -32,8 +32,8 @@ const SERVED: [&str; 2] = ["growing", "waiting"];
 /// The sets and their workers. Its methods block. Ends with [`Sets::end`].
 pub(super) struct Sets<'a> {
     commands: Commands<'a>,
-    new_sidecar: Sidecar,
-    old_sidecar: Sidecar,
+    new_sidecar: Process,
+    old_sidecar: Process,
     /// The ids, owners and tokens of the served sets under the old coordinators.
     owners: Vec<Value>,
 }
@@ -45,9 +45,9 @@ struct Commands<'a> {
     tls: Tls,
 }
 
-/// Killed when it is dropped, which ends its program too.
-struct Sidecar {
-    process: Child,
+/// A command that runs during the test. It is killed when it is dropped, which ends the program of a sidecar too.
+struct Process {
+    child: Child,
     log: PathBuf,
 }
 
@@ -67,7 +67,10 @@ impl<'a> Sets<'a> {
         commands.run(Release::Old, "partition merge merged/0 merged/1")?.json()?;
         commands.wait_serving("growing", 2).with_context(|| new_sidecar.log())?;
         commands.wait_serving("waiting", 2).with_context(|| old_sidecar.log())?;
-        commands.run(Release::Old, "shards resize growing 4")?.json()?;
+        // The command waits for the end of the resize, which continues without it.
+        let resize = commands.command(Release::Old, "shards resize growing 4")?;
+        let resize = Process::start(resize, commands.folder.join("resize.log"))?;
+        until_ok(|| commands.check_splitting()).with_context(|| resize.log())?;
 
         let owners = commands.owners()?;
         Ok(Self { commands, new_sidecar, old_sidecar, owners })
@@ -83,8 +86,7 @@ impl<'a> Sets<'a> {
         ensure!(owners == self.owners, "the owners were {:?}, and are {owners:?}", self.owners);
         commands.wait_serving("waiting", 2).with_context(|| self.old_sidecar.log())?;
 
-        let growing = commands.run(Release::New, "shards show growing")?.json()?;
-        ensure!(growing[0]["splitting"] == 2, "the resize is not in progress: {growing:?}");
+        commands.check_splitting()?;
         fs::remove_file(commands.folder.join("stuck"))?;
         Ok(format!("sets: same owners and tokens after the conversion: {}", Value::from(owners)))
     }
@@ -96,7 +98,7 @@ impl<'a> Sets<'a> {
         let merged = commands.run(Release::New, "partition list --network merged")?.json()?;
         ensure!(merged.len() == 4, "the merged set has the partitions {merged:?}");
 
-        kill_process(Pid::from_child(&old_sidecar.process), Signal::TERM)?;
+        kill_process(Pid::from_child(&old_sidecar.child), Signal::TERM)?;
         ensure!(old_sidecar.wait()?, "the old sidecar failed to stop\n{}", old_sidecar.log());
         commands.wait_converted("waiting")?;
         let mut late = commands.sidecar(Release::Old, "waiting")?;
@@ -121,13 +123,18 @@ impl Commands<'_> {
         finish(self.command(release, line)?.args(["--output", "json", "--timeout", "60s"]))
     }
 
-    fn sidecar(&self, release: Release, set: &str) -> Result<Sidecar> {
+    fn sidecar(&self, release: Release, set: &str) -> Result<Process> {
         let log = self.folder.join(set).with_extension("log");
         let line = format!("sidecar {set} --shards 2 --resizable --ttl {TTL} --handoff-timeout 1h");
         let mut command = self.command(release, &line)?;
         command.args(["--", "python3", "sets.py"]);
-        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(File::create(&log)?);
-        Ok(Sidecar { process: command.spawn()?, log })
+        Process::start(command, log)
+    }
+
+    fn check_splitting(&self) -> Result<()> {
+        let shown = self.run(Release::New, "shards show growing")?.json()?;
+        ensure!(shown[0]["splitting"] == 2, "the resize is not in progress: {shown:?}");
+        Ok(())
     }
 
     fn owners(&self) -> Result<Vec<Value>> {
@@ -163,10 +170,15 @@ impl Commands<'_> {
     }
 }
 
-impl Sidecar {
+impl Process {
+    fn start(mut command: Command, log: PathBuf) -> Result<Self> {
+        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(File::create(&log)?);
+        Ok(Self { child: command.spawn()?, log })
+    }
+
     /// Waits until it has exited, and returns whether it has succeeded.
     fn wait(&mut self) -> Result<bool> {
-        let status = until_ok(|| self.process.try_wait()?.context("the sidecar does not exit"));
+        let status = until_ok(|| self.child.try_wait()?.context("the command does not exit"));
         Ok(status.with_context(|| self.log())?.success())
     }
 
@@ -175,10 +187,10 @@ impl Sidecar {
     }
 }
 
-impl Drop for Sidecar {
+impl Drop for Process {
     fn drop(&mut self) {
         // Nothing can be done about a child that has already exited.
-        let _ = self.process.kill();
-        let _ = self.process.wait();
+        let _ = self.child.kill();
+        let _ = self.child.wait();
     }
 }
