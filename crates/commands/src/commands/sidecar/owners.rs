@@ -127,7 +127,7 @@ mod tests {
         service.shards("s", 4).resize().await.unwrap();
         until_count(&mut map, 4).await;
 
-        shards.stop().await;
+        shards.leave().await;
         client.delete_shard_set(&set).await.unwrap();
         client.create_shard_set(&set, 3, ShardSetOptions::default()).await.unwrap();
         until_count(&mut map, 3).await;

@@ -146,7 +146,16 @@ impl Program {
 
     /// Asks a program that owns nothing to exit, and kills it after `limit`.
     pub(super) async fn terminate(&mut self, limit: Duration) -> Result<()> {
-        self.extend(BootClock.now() + limit * 2);
+        self.extend(BootClock.now() + limit * 3);
+        // Otherwise its input could end in the middle of a line, such as a long map.
+        let flushed = async {
+            while !self.is_flushed() && self.input.is_some() && !self.has_ended {
+                if self.next().await.is_err() {
+                    break;
+                }
+            }
+        };
+        drop(timeout(limit, flushed).await);
         self.input = None;
         if !self.end(Signal::TERM, limit).await {
             self.end(Signal::KILL, limit).await;
