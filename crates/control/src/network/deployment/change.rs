@@ -6,7 +6,7 @@ use quorate_core::{
     Name, NetworkSpec, State,
     dataflow::definition::{EdgeShare, NetworkOptions},
     internal::{
-        deployment::{PendingDefinition, below, find},
+        deployment::{PendingDefinition, below, callers_prefix, find},
         logical_name, network_key,
     },
 };
@@ -19,7 +19,8 @@ pub(super) type Edges = BTreeMap<(Name, Name), (Option<Name>, EdgeShare)>;
 /// Returns whether an in-flight message could lose its receiver, or be redelivered under another
 /// id.
 ///
-/// New branches, shards, instances and placement do neither.
+/// New branches, shards, instances and placement do neither. Nor does the removal of a process that has no connection
+/// and no unfinished message.
 pub(super) fn affects_messages(state: &State, name: &Name, wanted: &PendingDefinition) -> bool {
     let Some((_, network)) = stored(state, name) else { return false };
     let options = stored_options(state, name).unwrap_or_default();
@@ -41,8 +42,16 @@ pub(super) fn affects_messages(state: &State, name: &Name, wanted: &PendingDefin
     let restarted = old.iter().filter(|(id, component)| {
         new.get(id) != Some(component) || config(&options, *id) != config(new_options, *id)
     });
-    old.keys().any(|id| !new.contains_key(id))
+    old.keys().any(|id| !new.contains_key(id) && may_have_own_messages(state, name, id))
         || may_count_twice(state, name, &before, restarted.map(|(id, _)| id))
+}
+
+/// Returns whether a process may have messages in flight that no connection brought to it.
+fn may_have_own_messages(state: &State, name: &Name, process: &Name) -> bool {
+    let areas = ["spilled", "timers", "batches", "commits"];
+    let prefixes = areas.map(|area| network_key(&name, format_args!("{area}/{process}/")));
+    let mut prefixes = prefixes.into_iter().chain([callers_prefix(name, process.as_str())]);
+    prefixes.any(|prefix| below(state, prefix).next().is_some())
 }
 
 /// Returns whether a `restarted` process, running different code, could give its outputs different

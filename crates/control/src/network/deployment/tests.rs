@@ -114,6 +114,25 @@ fn only_changes_of_paths_and_of_the_code_before_state_drain() {
 }
 
 #[test]
+fn removing_an_unconnected_process_drains_only_if_it_may_have_messages() {
+    let mut state = with_network("a>b");
+    let mut whole = definition("a>b");
+    whole.spec.processes.push(Process::new(name("x"), "x"));
+    let Ok(Planned::Change(command, _)) = plan(&state, &Strategies::builtin(), &name("n"), whole)
+    else {
+        panic!("no plan");
+    };
+    accept(&mut state, &command);
+    assert!(!affects_messages(&state, &name("n"), &definition("a>b")));
+
+    for key in ["deploy/callers/x/1f/x", "spilled/x/1", "timers/x/0"] {
+        let mut state = state.clone();
+        set(&mut state, key, "1");
+        assert!(affects_messages(&state, &name("n"), &definition("a>b")), "{key}");
+    }
+}
+
+#[test]
 fn the_leader_switches_only_when_nothing_is_left() {
     let mut state = with_leftovers();
     submit(&mut state, &definition("a>x x>b"));
