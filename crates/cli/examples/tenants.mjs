@@ -3,7 +3,8 @@ import { createInterface } from "node:readline";
 
 const [tenants, calls] = [new Map(), new Map()];
 const send = (line) => console.log(JSON.stringify(line));
-const keyOf = ({ lineage }) => `tenants/${lineage[0]}/runs`; // unlike the name, the lineage has no slash
+// Unlike the name, the lineage has no slash. The set's name keeps two sets with the same tenant apart.
+const keyOf = ({ partition, lineage }) => `${partition.split("/")[0]}/${lineage[0]}/runs`;
 
 // Sends a request to the store, fenced by the partition's token, and returns its result.
 let lastId = 0;

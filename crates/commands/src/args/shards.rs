@@ -27,7 +27,13 @@ pub(crate) enum ShardsCommand {
     },
     /// Add shards to a named set
     #[command(after_help = ADD_EXAMPLES)]
-    Add(ShardNames),
+    Add {
+        #[command(flatten)]
+        shards: ShardNames,
+        /// Accept a name that begins with the set's name and a slash, as an id does
+        #[arg(long)]
+        verbatim: bool,
+    },
     /// Remove shards from a named set; their owners save and release them
     #[command(after_help = REMOVE_EXAMPLES)]
     Remove(ShardNames),
@@ -172,7 +178,7 @@ Examples:
 const SYNC_EXAMPLES: &str = "\
 The list is UTF-8, or UTF-16 with a byte order mark, and has no header. Blank lines, spaces around a
 name and repeated names are ignored. Exit code 2, and no change, if a line is not a valid name, or
-looks like a mistake: JSON, a table, a comment, quotes or invisible characters.
+looks like a mistake: JSON, a table, a comment, an id, quotes or invisible characters.
 
 An export that fails often leaves an empty or partial list. So without --force, the exit code is 1
 and nothing changes if the list is empty, or would remove more than half of the set.

@@ -8,6 +8,7 @@ use quorate_client::{Error, ErrorKind, Response, registry::shard_sets::ChangedSh
 use quorate_core::{Name, ShardSetOptions};
 use serde::Serialize;
 
+use self::list_file::Lines;
 use super::{Context, follow, policies};
 use crate::{
     args::ShardsCommand,
@@ -42,7 +43,9 @@ pub(super) async fn run(context: &Context, command: ShardsCommand) -> Result<()>
         ShardsCommand::Create { name, count, named: _, options } => {
             create(context, &name, count, options.into()).await
         }
-        ShardsCommand::Add(args) => names::add(context, args).await,
+        ShardsCommand::Add { shards, verbatim } => {
+            names::add(context, shards, Lines::new(verbatim)).await
+        }
         ShardsCommand::Remove(args) => names::remove(context, args).await,
         ShardsCommand::Sync(args) => names::sync(context, args).await,
         ShardsCommand::List => list(context).await,

@@ -103,8 +103,8 @@ impl Shown {
     }
 
     fn widen(&mut self, cells: &[String]) {
-        for (width, cell) in self.widths.iter_mut().zip(cells) {
-            *width = cell.chars().count().max(*width);
+        for ((width, cell), (_, column)) in self.widths.iter_mut().zip(cells).zip(&self.columns) {
+            *width = column.width_for(cell).max(*width);
         }
     }
 }

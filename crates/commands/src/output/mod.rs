@@ -182,6 +182,8 @@ pub(crate) trait Row: Serialize {
 pub(crate) enum Column {
     /// Left-aligned.
     Left(&'static str),
+    /// The id of a partition, left-aligned. A very long one shifts only its own row.
+    Id(&'static str),
     /// Right-aligned, for numbers.
     Right(&'static str),
     /// Text that is wrapped if the table is too wide.

@@ -6,7 +6,7 @@ use quorate_client::registry::policies::Hold;
 use serde::Serialize;
 
 use super::{
-    Column::{self, Left, Right, Text},
+    Column::{self, Id, Left, Prose, Right},
     Row, text,
 };
 
@@ -49,11 +49,11 @@ impl HoldRow {
 
 impl Row for HoldRow {
     const COLUMNS: &'static [Column] =
-        &[Left("PARTITION"), Left("POLICY"), Right("ENDS IN"), Text("WHY")];
+        &[Id("PARTITION"), Left("POLICY"), Right("ENDS IN"), Prose("WHY")];
 
     fn cells(&self) -> Vec<String> {
         vec![
-            self.partition.clone(),
+            text::id(&self.partition),
             self.policy.clone(),
             text::or_dash(self.left().as_deref()),
             self.text.clone(),

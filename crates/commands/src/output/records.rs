@@ -13,7 +13,7 @@ use quorate_json::{
 use serde::{Serialize, Serializer, ser::SerializeMap};
 
 use super::{
-    Column::{self, Left, Right, Text},
+    Column::{self, Id, Left, Right, Text},
     Row, text,
 };
 
@@ -84,7 +84,7 @@ impl Row for EntryRow {
 
 impl Row for PartitionRow {
     const COLUMNS: &'static [Column] = &[
-        Left("ID"),
+        Id("ID"),
         Left("STATE"),
         Left("OWNER"),
         Left("TOKEN"),
@@ -101,7 +101,7 @@ impl Row for PartitionRow {
         let unless_shard =
             |cell: String| if self.processes.is_empty() { "-".to_owned() } else { cell };
         vec![
-            self.id.clone(),
+            text::id(&self.id),
             self.state.to_owned(),
             text::or_dash(self.owner.as_deref()),
             text::token(self.epoch.as_deref()),

@@ -6,7 +6,7 @@ use quorate_json::values::record_value;
 use serde::{Serialize, Serializer};
 
 use super::{
-    Column::{self, Left, Prose, Right, Text},
+    Column::{self, Id, Left, Prose, Right, Text},
     Row, text,
 };
 
@@ -152,7 +152,9 @@ impl NamesRow {
         let listed_max = if revision.is_some() { LISTED_MAX } else { usize::MAX };
         let mut lines = Vec::new();
         for (sign, names) in [('+', added), ('-', removed)] {
-            lines.extend(names.iter().take(listed_max).map(|name| format!("{sign} {set}/{name}")));
+            for name in names.iter().take(listed_max) {
+                lines.push(format!("{sign} {}", text::id(&format!("{set}/{name}"))));
+            }
             if names.len() > listed_max {
                 lines.push(format!("{sign} and {} more", names.len() - listed_max));
             }
@@ -174,14 +176,8 @@ impl Serialize for ShardRow {
 }
 
 impl Row for ShardRow {
-    const COLUMNS: &'static [Column] = &[
-        Left("SHARD"),
-        Left("STATE"),
-        Left("OWNER"),
-        Left("TOKEN"),
-        Text("ADDRESS"),
-        Prose("NOTE"),
-    ];
+    const COLUMNS: &'static [Column] =
+        &[Id("SHARD"), Left("STATE"), Left("OWNER"), Left("TOKEN"), Text("ADDRESS"), Prose("NOTE")];
     const ENDS_WITH_REMARK: bool = true;
 
     fn cells(&self) -> Vec<String> {
@@ -194,7 +190,7 @@ impl Row for ShardRow {
         let error = (!route.error.is_empty()).then(|| format!("last error: {}", route.error));
         let notes: Vec<_> = [parent.or(target), error].into_iter().flatten().collect();
         vec![
-            route.partition.to_string(),
+            text::id(&route.partition.to_string()),
             route.state.as_str().to_owned(),
             text::or_dash(owner.map(|owner| owner.worker.as_str())),
             text::or_dash(token.as_deref()),

@@ -18,6 +18,8 @@ const INDENT: usize = 4;
 /// The maximum width that a cell is padded to. A longer cell is not truncated, and shifts only its
 /// own row.
 const PADDED_MAX: usize = 256;
+/// A longer id does not widen its column.
+const ALIGNED_ID_MAX: usize = 48;
 
 /// A table. Invariant: each row has a cell for each column.
 #[derive(Debug)]
@@ -50,7 +52,7 @@ impl Table {
             let natural = self.natural();
             let least = (0..natural.len()).map(|index| match self.columns[index] {
                 Column::Text(_) | Column::Prose(_) => self.longest_word(index),
-                Column::Left(_) | Column::Right(_) => natural[index],
+                Column::Left(_) | Column::Id(_) | Column::Right(_) => natural[index],
             });
             if total(least) <= self.limit {
                 break;
@@ -79,7 +81,7 @@ impl Table {
     /// Returns the width that each column would have without a limit.
     fn natural(&self) -> Vec<usize> {
         let width = |index: usize, column: &Column| {
-            let cells = self.rows.iter().map(|row| row[index].chars().count());
+            let cells = self.rows.iter().map(|row| column.width_for(&row[index]));
             cells.max().unwrap_or(0).max(column.name().chars().count())
         };
         self.columns.iter().enumerate().map(|(index, column)| width(index, column)).collect()
@@ -118,8 +120,13 @@ impl Table {
     }
 
     fn row(&self, f: &mut fmt::Formatter<'_>, widths: &[usize], cells: &[String]) -> fmt::Result {
-        let folded = cells.iter().zip(widths).map(|(cell, width)| wrap(cell, *width));
-        let folded: Vec<_> = folded.collect();
+        let mut folded = Vec::new();
+        for ((cell, width), column) in cells.iter().zip(widths).zip(&self.columns) {
+            folded.push(match column {
+                Column::Id(_) => vec![cell.clone()],
+                _ => wrap(cell, *width),
+            });
+        }
         let height = folded.iter().map(Vec::len).max().unwrap_or(1);
         for at in 0..height {
             let lines = folded.iter().map(|lines| lines.get(at).map_or("", String::as_str));
@@ -143,7 +150,9 @@ pub(crate) fn line<'a>(
 ) -> String {
     let widths = widths.iter().map(|width| PADDED_MAX.min(*width));
     let cells = columns.iter().zip(widths).zip(cells).map(|((column, width), cell)| match column {
-        Column::Left(_) | Column::Text(_) | Column::Prose(_) => format!("{cell:<width$}"),
+        Column::Left(_) | Column::Id(_) | Column::Text(_) | Column::Prose(_) => {
+            format!("{cell:<width$}")
+        }
         Column::Right(_) => format!("{cell:>width$}"),
     });
     let line = cells.collect::<Vec<_>>().join(GAP);
@@ -168,9 +177,19 @@ fn wrap(text: &str, width: usize) -> Vec<String> {
 }
 
 impl Column {
+    /// Returns how wide a cell makes this column.
+    pub(super) fn width_for(self, cell: &str) -> usize {
+        let width = cell.chars().count();
+        if matches!(self, Self::Id(_)) && width > ALIGNED_ID_MAX { 0 } else { width }
+    }
+
     pub(super) const fn name(self) -> &'static str {
         match self {
-            Self::Left(name) | Self::Right(name) | Self::Text(name) | Self::Prose(name) => name,
+            Self::Left(name)
+            | Self::Id(name)
+            | Self::Right(name)
+            | Self::Text(name)
+            | Self::Prose(name) => name,
         }
     }
 }
@@ -219,6 +238,16 @@ mod tests {
         }
         let lengths: Vec<_> = table.to_string().lines().map(str::len).collect();
         assert_eq!(lengths, [PADDED_MAX + 10, 70_007, PADDED_MAX + 7]);
+    }
+
+    #[test]
+    fn a_long_id_stays_on_one_line_and_widens_no_other_row() {
+        let long = "a b ".repeat(60);
+        let mut table = Table::new(&[Column::Id("ID"), Column::Text("WHY")]);
+        for id in ["s/a", &long] {
+            table.push(vec![id.to_owned(), "it waits".into()]);
+        }
+        assert_eq!(table.to_string(), format!("ID   WHY\ns/a  it waits\n{long}  it waits\n"));
     }
 
     #[test]

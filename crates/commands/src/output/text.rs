@@ -1,5 +1,7 @@
 //! Text helpers for table cells: single-line, and truncated when long.
 
+use quorate_core::internal::invisible_character;
+
 use super::escape;
 
 /// The maximum width of a value in a table, in characters.
@@ -26,6 +28,15 @@ pub(crate) fn shorten(text: &str) -> String {
     }
     let head: String = text.chars().take(CELL_CHARS_MAX - 1).collect();
     format!("{head}…")
+}
+
+/// Formats the id of a partition. It is quoted and escaped if it could be mistaken for another.
+pub(crate) fn id(id: &str) -> String {
+    let name = id.split_once('/').map_or(id, |(_, name)| name);
+    if name.trim() != name || invisible_character(name, 0).is_some() {
+        return format!("{id:?}");
+    }
+    id.to_owned()
 }
 
 /// Formats the fencing token of a row's epoch, or a dash.

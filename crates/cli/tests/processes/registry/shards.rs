@@ -122,6 +122,11 @@ fn a_named_set_follows_a_list_and_a_bad_list_changes_nothing() {
     assert_eq!(over_http["shard_sets"], json!(listed));
     assert!(cluster.run(&["status"]).stderr.contains("1 shard set: 0 of "));
 
+    shards(&cluster, "add in in/acme").fails(2, &["leave out `in/`", "--verbatim"]);
+    assert!(cluster.run(&["shards", "add", "in", "x "]).text(0).starts_with("+ \"in/x \"\n"));
+    sync("acme\neu/größe\nx \n", &[]).fails(2, &["line 3", "would be removed", "--verbatim"]);
+    assert!(sync("acme\neu/größe\n", &[]).text(0).starts_with("- \"in/x \"\n"));
+
     let removed = shards(&cluster, "remove in acme in/acme");
     assert_eq!(removed.text(0), "- in/acme\nshard set in has 1 shard: 0 added, 1 removed\n");
     assert!(removed.stderr.contains("no shard named \"in/acme\""), "{removed:?}");

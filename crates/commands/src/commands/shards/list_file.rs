@@ -3,7 +3,7 @@
 //! Almost any text is a valid name, so a list in another format would be accepted, and would replace shards that are in use with
 //! misspelled ones. A line that looks like such a mistake is therefore refused. It is never repaired, since it may also be meant.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
     Name, PartitionId,
@@ -31,6 +31,20 @@ pub(super) enum Lines {
     Verbatim,
 }
 
+impl Lines {
+    pub(super) fn new(is_verbatim: bool) -> Self {
+        if is_verbatim { Self::Verbatim } else { Self::Checked }
+    }
+}
+
+/// The content of a list.
+#[derive(Debug)]
+pub(super) struct List {
+    pub(super) names: BTreeSet<String>,
+    /// The lines that had spaces around them, as they were, with their numbers.
+    pub(super) trimmed: BTreeMap<String, usize>,
+}
+
 /// Why a list is refused.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct BadLine {
@@ -42,7 +56,7 @@ pub(super) struct BadLine {
 }
 
 /// Returns the names in a list of the shards of `set`. Empty lines are skipped.
-pub(super) fn parse(set: &Name, bytes: Vec<u8>, mode: Lines) -> Result<BTreeSet<String>, BadLine> {
+pub(super) fn parse(set: &Name, bytes: Vec<u8>, mode: Lines) -> Result<List, BadLine> {
     let text = text_file::decode(bytes).map_err(|NotText { before, rule }| BadLine {
         number: split_lines(&before).count(),
         cause: rule.to_owned(),
@@ -63,7 +77,7 @@ pub(super) fn parse(set: &Name, bytes: Vec<u8>, mode: Lines) -> Result<BTreeSet<
         Lines::Checked if is_table && has_separator(line) => {
             Some("most lines have a comma or semicolon, as in a CSV file".to_owned())
         }
-        Lines::Checked => likely_mistake(line),
+        Lines::Checked => looks_like_id(set, line).or_else(|| likely_mistake(line)),
     };
 
     let mut names = BTreeSet::new();
@@ -75,7 +89,28 @@ pub(super) fn parse(set: &Name, bytes: Vec<u8>, mode: Lines) -> Result<BTreeSet<
         }
         names.insert(line.to_owned());
     }
-    Ok(names)
+
+    let mut trimmed = BTreeMap::new();
+    for (line, number) in split_lines(&text).zip(1..) {
+        if mode == Lines::Checked && line.trim() != line {
+            trimmed.insert(line.to_owned(), number);
+        }
+    }
+    Ok(List { names, trimmed })
+}
+
+/// Says so if a name looks like the id of a shard, as commands print it.
+pub(super) fn looks_like_id(set: &Name, name: &str) -> Option<String> {
+    let is_id = name.strip_prefix(set.as_str()).is_some_and(|rest| rest.starts_with('/'));
+    is_id.then(|| format!("it looks like an id; leave out `{set}/`"))
+}
+
+/// Recognizes the rules and the footer that SQL clients print around a result: `----`, `+----+`, `(2 rows)`.
+fn is_table_frame(line: &str) -> bool {
+    let is_rule = line.contains("--") && line.chars().all(|it| "-+|: ".contains(it));
+    let is_drawn = line.chars().all(|it| matches!(it, '\u{2500}'..='\u{257f}'));
+    let footer = line.strip_prefix('(').and_then(|rest| rest.split_once(" row"));
+    is_rule || is_drawn || footer.is_some_and(|(count, _)| count.parse::<u64>().is_ok())
 }
 
 /// Splits at CR LF, LF and CR.
@@ -101,6 +136,9 @@ fn has_separator(line: &str) -> bool {
 fn likely_mistake(line: &str) -> Option<String> {
     if let Some((_, cause)) = FOREIGN_STARTS.iter().find(|(start, _)| line.starts_with(start)) {
         return Some((*cause).to_owned());
+    }
+    if is_table_frame(line) {
+        return Some("it looks like the frame of a table; export only the values, as `psql -At` and `mysql -N -B` do".to_owned());
     }
     if line.is_ascii() {
         return None;
@@ -132,7 +170,7 @@ mod tests {
     use super::*;
 
     fn read(bytes: impl Into<Vec<u8>>, mode: Lines) -> Result<Vec<String>, BadLine> {
-        parse(&Name::new("a").unwrap(), bytes.into(), mode).map(Vec::from_iter)
+        parse(&Name::new("a").unwrap(), bytes.into(), mode).map(|list| Vec::from_iter(list.names))
     }
 
     #[test]
@@ -162,6 +200,10 @@ mod tests {
             ("{\"id\":1}\n{\"id\":2}\n", 1, "JSON"),
             ("Tenants\nid,plan\na,gold\n", 2, "CSV"),
             ("a\r\n\"b\"\r\n", 2, "quote"),
+            (" id\n----\n x\n(1 row)\n", 2, "table"),
+            ("+----+\n| id |\n", 1, "table"),
+            ("x\ny\n(2 rows)", 3, "table"),
+            ("x\na/y", 2, "leave out `a/`"),
             ("# tenants\na", 1, "comment"),
             ("a\r\u{feff}b", 2, "U+FEFF"),
             ("a\u{200d}b", 1, "U+200D"),

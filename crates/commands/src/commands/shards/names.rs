@@ -10,7 +10,7 @@ use std::{
 use anyhow::Result;
 use quorate_core::{Name, PartitionId};
 
-use super::list_file::{self, Lines};
+use super::list_file::{self, BadLine, Lines, List, looks_like_id};
 use crate::{
     args::{ShardNames, ShardsSync},
     context::Context,
@@ -21,9 +21,15 @@ use crate::{
 
 /// The largest list. It has room for a full set of the longest names, in UTF-16.
 const LIST_MIB_MAX: u64 = 64;
+const VERBATIM_HINT: &str = "if the names really are like that, add --verbatim";
 
-pub(super) async fn add(context: &Context, args: ShardNames) -> Result<()> {
+pub(super) async fn add(context: &Context, args: ShardNames, mode: Lines) -> Result<()> {
     check_names(&args)?;
+    let doubt = args.names.iter().find_map(|name| Some((name, looks_like_id(&args.set, name)?)));
+    if let Some((name, cause)) = doubt.filter(|_| mode == Lines::Checked) {
+        return Err(Failure::usage(format!("{name:?}: {cause}")).hint(VERBATIM_HINT).into());
+    }
+
     let done = context.client()?.add_shards(&args.set, args.names).await;
     let done = done.map_err(|error| context.explain(&error))?;
     print(context, &NamesRow::new(&args.set, Some(done.revision()), done.value))
@@ -37,17 +43,30 @@ pub(super) async fn remove(context: &Context, args: ShardNames) -> Result<()> {
 
     let removed: BTreeSet<&String> = done.value.removed.iter().collect();
     for name in names.iter().filter(|name| !removed.contains(name)) {
-        note(&format!("warning: shard set {set} has no shard named {name:?}"));
+        let cause = looks_like_id(&set, name).map(|it| format!(": {it}")).unwrap_or_default();
+        note(&format!("warning: shard set {set} has no shard named {name:?}{cause}"));
     }
     print(context, &NamesRow::new(&set, Some(done.revision()), done.value))
 }
 
 pub(super) async fn sync(context: &Context, args: ShardsSync) -> Result<()> {
     let ShardsSync { set, file, dry_run, force, verbatim } = args;
-    let lines = if verbatim { Lines::Verbatim } else { Lines::Checked };
-    let names = read_list(&set, &file, lines)?;
+    let List { names, trimmed } = read_list(&set, &file, Lines::new(verbatim))?;
+    let client = context.client()?;
 
-    let mut call = context.client()?.sync_shards(&set, names);
+    // Trimming must not replace a shard whose name really has those spaces.
+    if !trimmed.is_empty() {
+        let preview = client.sync_shards(&set, &names).dry_run().force().await;
+        let removed = preview.map_err(|error| context.explain(&error))?.value.removed;
+        if let Some((name, &number)) = removed.iter().find_map(|it| trimmed.get_key_value(it)) {
+            let cause = format!(
+                "the shard {name:?} would be removed, since spaces around a name are ignored"
+            );
+            return Err(refusal(&file, &BadLine { number, cause, is_valid_name: true }).into());
+        }
+    }
+
+    let mut call = client.sync_shards(&set, names);
     if dry_run {
         call = call.dry_run();
     }
@@ -76,21 +95,24 @@ fn check_names(args: &ShardNames) -> Result<(), Failure> {
     Ok(())
 }
 
-fn read_list(set: &Name, file: &Path, lines: Lines) -> Result<BTreeSet<String>, Failure> {
-    let (source, bytes) = match file == Path::new("-") {
-        true => ("standard input".to_owned(), read_bounded(io::stdin())),
-        false => (file.display().to_string(), File::open(file).and_then(read_bounded)),
+fn read_list(set: &Name, file: &Path, lines: Lines) -> Result<List, Failure> {
+    let bytes = match file == Path::new("-") {
+        true => read_bounded(io::stdin()),
+        false => File::open(file).and_then(read_bounded),
     };
-    let bytes = bytes.map_err(|error| Failure::usage(format!("cannot read {source}: {error}")))?;
+    let bytes =
+        bytes.map_err(|error| Failure::usage(format!("cannot read {}: {error}", source(file))))?;
+    list_file::parse(set, bytes, lines).map_err(|bad| refusal(file, &bad))
+}
 
-    list_file::parse(set, bytes, lines).map_err(|bad| {
-        let failure = Failure::usage(format!("{source}, line {}: {}", bad.number, bad.cause))
-            .hint("nothing was changed; the list must be plain text with one name per line");
-        match bad.is_valid_name {
-            true => failure.hint("if the names really are like that, add --verbatim"),
-            false => failure,
-        }
-    })
+fn refusal(file: &Path, bad: &BadLine) -> Failure {
+    let failure = Failure::usage(format!("{}, line {}: {}", source(file), bad.number, bad.cause))
+        .hint("nothing was changed; the list must be plain text with one name per line");
+    if bad.is_valid_name { failure.hint(VERBATIM_HINT) } else { failure }
+}
+
+fn source(file: &Path) -> String {
+    if file == Path::new("-") { "standard input".to_owned() } else { file.display().to_string() }
 }
 
 fn read_bounded(source: impl Read) -> io::Result<Vec<u8>> {

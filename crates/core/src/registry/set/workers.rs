@@ -15,7 +15,10 @@ use crate::{
         name::Name,
         resources::Resources,
     },
-    registry::component::{COMPONENT_VALUE, component_label},
+    registry::{
+        component::{COMPONENT_VALUE, component_label},
+        policy::WARM_UP_LABEL,
+    },
     store::{
         command::RegisterWorker,
         kind::RecordValue as _,
@@ -176,6 +179,7 @@ pub fn shown_worker(worker: &Worker) -> Cow<'_, Worker> {
         &component_label(former::COMPONENT),
         SETS_LABEL.0,
         RESIZABLE_LABEL.0,
+        WARM_UP_LABEL.0,
     ] {
         shown.labels.remove(label);
     }
