@@ -245,6 +245,19 @@ fn a_new_partition_goes_to_the_emptiest_worker_and_no_change_moves_another() {
 }
 
 #[test]
+fn one_removal_from_the_emptiest_worker_moves_nothing_and_a_wider_gap_is_closed() {
+    let mut cluster = Cluster::named(7, 2);
+    assert_eq!(cluster.counts(), [4, 3]);
+    let gone = cluster.names_on("ingest.w1");
+    cluster.change(&[], &[&gone[0]]);
+    assert_eq!(cluster.run(LONG_S), []);
+
+    cluster.change(&[], &[&gone[1]]);
+    assert_eq!(cluster.run(5).len(), 1);
+    assert_eq!(cluster.counts(), [3, 2]);
+}
+
+#[test]
 fn replacing_the_partitions_of_one_worker_moves_no_others() {
     let mut cluster = Cluster::named(4, 2);
     cluster.run(LONG_S);
@@ -417,7 +430,7 @@ fn costs(partitions: u32, standbys: u32) -> [u64; 3] {
         }
         visited() - before
     };
-    [measure(&["new"], &[]), measure(&[], &["t7"]), measure(&[], &[])]
+    [measure(&["new"], &[]), measure(&[], &["first"]), measure(&[], &[])]
 }
 
 #[track_caller]

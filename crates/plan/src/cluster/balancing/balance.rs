@@ -154,6 +154,13 @@ pub(crate) fn between(
         if larger >= had || !usage.fits(partition, to) || usage.crowds(partition, from, to) {
             return None;
         }
+        // A gap of one shard stays for the next that is added. Otherwise a removal could move another shard.
+        let is_for_joiner = draft.joiners.contains(&to) || draft.joiners.contains(&from);
+        let with_another = gets.saturating_add(gets - usage.load(to));
+        if with_another >= had && !is_for_joiner && usage.view.is_named_without_load(partition) {
+            return None;
+        }
+
         let loses = usage.traffic(partition, to).saturating_sub(usage.traffic(partition, from));
         // Moves that stay within the ceiling tie; rank them by added traffic cost per unit of load
         // moved.

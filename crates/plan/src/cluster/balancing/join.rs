@@ -136,6 +136,7 @@ pub(crate) fn plan(view: &ClusterView, policy: BalancePolicy, joiners: &Joiners)
     };
     let unstable = &numbers(&joiners.unstable) | &blamed;
     let mut takers = &due | &expected;
+    draft.joiners.clone_from(&takers);
     // Failures, returns to former owners and failovers to standbys disregard shares, and can leave any worker short.
     if is_calm && expected.is_empty() {
         takers.extend(draft.by_load().filter(|it| !unstable.contains(it)));

@@ -159,6 +159,8 @@ pub(crate) struct Draft<'a> {
     no_fit: NoFitCache<'a>,
     /// By fleet. `None` means that optional moves are unlimited.
     pub(crate) budgets: Option<BTreeMap<usize, Budget>>,
+    /// The workers that are to get exactly their share.
+    pub(crate) joiners: BTreeSet<u32>,
 }
 
 impl<'a> Draft<'a> {
@@ -183,6 +185,7 @@ impl<'a> Draft<'a> {
             is_unplaced: Paged::filled(false, view.partitions.len()),
             no_fit: NoFitCache::default(),
             budgets: None,
+            joiners: BTreeSet::new(),
             usage,
         }
     }

@@ -132,8 +132,9 @@ impl Part {
 
         let workers = workers.iter().copied().cloned().collect();
         let distance = &cluster.topology.labels;
-        let view =
+        let mut view =
             ClusterView::index(workers, copies(of_networks), copies(of_sets), adjacency, distance);
+        view.implied.clone_from(&cluster.implied);
         Self { view, members, has_new_loads: cluster.observed.is_some() }
     }
 

@@ -174,7 +174,7 @@ pub(crate) enum CountedAt {
 pub struct ClusterView {
     /// The worker that moving partitions are charged to.
     pub(super) counted: CountedAt,
-    /// The implied labels of workers and partitions. `None` if the view was not built from a whole state.
+    /// The implied labels of workers and partitions. `None` if the view was not built from a state.
     pub(super) implied: Option<Arc<Implied>>,
     /// Sorted by name.
     pub(super) workers: Vec<WorkerSpec>,

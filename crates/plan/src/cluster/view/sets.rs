@@ -22,6 +22,13 @@ impl ClusterView {
         self.is_of_set(partition) && self.partitions[partition as usize].is_deleted
     }
 
+    /// Returns whether a partition is of a named set, and has no reported load.
+    pub(crate) fn is_named_without_load(&self, partition: u32) -> bool {
+        let spec = &self.partitions[partition as usize];
+        spec.observed_ppm.is_none()
+            && self.implied.as_ref().is_some_and(|implied| implied.is_named(&spec.id.network))
+    }
+
     /// Counts the partitions of a set or network.
     pub(crate) fn count_in(&self, network: &Name) -> usize {
         if let Some(set) = self.sums.by_set.get(network) {
