@@ -31,7 +31,7 @@ use crate::{
 /// Runs a `network` subcommand.
 pub(super) async fn run(context: &Context, command: NetworkCommand) -> Result<()> {
     if let Some(name) = command.network() {
-        shards::refuse_as_network(context, name).await?;
+        shards::refuse_as_network(context, &context.client()?, name).await?;
     }
     match command {
         NetworkCommand::Apply(args) => apply(context, args.file, args.force).await,
@@ -81,12 +81,12 @@ pub(super) async fn run_partition(context: &Context, command: PartitionCommand) 
         }
         PartitionCommand::Resume { ids } => return policies::resume(context, &ids).await,
         PartitionCommand::Split { id, into, dry_run } => {
-            shards::refuse_as_network(context, &id.network).await?;
+            shards::refuse_as_network(context, &context.client()?, &id.network).await?;
             return reshape::split(context, &id, into, dry_run).await;
         }
         PartitionCommand::Merge { ids, dry_run } => {
             if let Some(first) = ids.first() {
-                shards::refuse_as_network(context, &first.network).await?;
+                shards::refuse_as_network(context, &context.client()?, &first.network).await?;
             }
             return reshape::merge(context, ids, dry_run).await;
         }
@@ -157,8 +157,8 @@ pub(super) fn read_workers(file: &Path) -> Result<Vec<SupposedWorker>> {
 async fn apply(context: &Context, args: NetworkFile, force: bool) -> Result<()> {
     let is_named = args.name.is_some();
     let (name, definition) = read(args)?;
-    shards::refuse_as_network(context, &name).await?;
     let client = context.client()?;
+    shards::refuse_as_network(context, &client, &name).await?;
     if !is_named && !force {
         let other = other_network(&client, &name, &definition.spec).await;
         if let Some(why) = other.map_err(|error| context.explain(&error))? {

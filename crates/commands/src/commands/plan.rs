@@ -25,9 +25,9 @@ use crate::{
 pub(super) async fn plan_network(context: &Context, args: NetworkPlan) -> Result<()> {
     let (name, definition) = network::read(args.apply)?;
     let workers = args.workers.map(|file| network::read_workers(&file)).transpose()?;
-    shards::refuse_as_network(context, &name).await?;
     let supposed = workers.clone().unwrap_or_default();
     let client = context.client()?;
+    shards::refuse_as_network(context, &client, &name).await?;
     let call = client.plan_definition(&name, definition.clone(), supposed);
     let planned = call.await.map_err(|error| context.explain(&error))?.value;
     match workers {

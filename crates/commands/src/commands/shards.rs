@@ -4,7 +4,7 @@ mod list_file;
 mod names;
 
 use anyhow::Result;
-use quorate_client::{Error, ErrorKind, Response, registry::shard_sets::ChangedShardSet};
+use quorate_client::{Client, Error, ErrorKind, Response, registry::shard_sets::ChangedShardSet};
 use quorate_core::{Name, ShardSetOptions};
 use serde::Serialize;
 
@@ -60,8 +60,8 @@ pub(super) async fn run(context: &Context, command: ShardsCommand) -> Result<()>
 }
 
 /// Returns whether `name` is a shard set that the caller may read.
-pub(super) async fn is_set(context: &Context, name: &Name) -> Result<bool> {
-    match context.client()?.get_shard_set(name).without_states().await {
+pub(super) async fn is_set(context: &Context, client: &Client, name: &Name) -> Result<bool> {
+    match client.get_shard_set(name).without_states().await {
         Ok(_) => Ok(true),
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Rejected) => {
             Ok(false)
@@ -72,8 +72,12 @@ pub(super) async fn is_set(context: &Context, name: &Name) -> Result<bool> {
 
 /// Keeps a command for dataflow networks away from a shard set. The cluster alone cannot do that: some commands only write keys,
 /// and older libraries must be able to read a set that is still stored as a network.
-pub(super) async fn refuse_as_network(context: &Context, name: &Name) -> Result<()> {
-    if !is_set(context, name).await? {
+pub(super) async fn refuse_as_network(
+    context: &Context,
+    client: &Client,
+    name: &Name,
+) -> Result<()> {
+    if !is_set(context, client, name).await? {
         return Ok(());
     }
     let message = format!("{name} is a shard set, and this command is only for dataflow networks");
