@@ -64,7 +64,7 @@ pub(super) async fn holds(context: &Context, network: Option<&Name>) -> Result<(
     {
         let record = client.count(KeyRange::Single(Key::network(network))).await;
         if record.map_err(|error| context.explain(&error))?.value == 0
-            && !is_set(context, &context.client()?, network).await?
+            && !is_set(context, &client, network).await?
         {
             return Err(
                 Failure::not_found(format!("no network {network}, and no such shard set")).into()
