@@ -23,6 +23,7 @@ pub(super) struct OwnerMap {
     routes: LiveMirror,
     /// The number of shards of a hashed set. It stays while the set does not exist.
     count: Option<u32>,
+    is_named: bool,
     /// The entries that the program has, or `None` before its first map.
     sent: Option<BTreeMap<Key, Owner>>,
     dirty: BTreeSet<Key>,
@@ -34,7 +35,14 @@ impl OwnerMap {
     pub(super) async fn open(client: &Client, mode: &Mode) -> Result<Self, Error> {
         let routes = LiveMirror::open(client, view_filter(Kind::Route, Some(mode.name()))).await?;
         let dirty = routes.keys().cloned().collect();
-        Ok(Self { routes, count: mode.count(), sent: None, dirty, log: LogLimit::default() })
+        Ok(Self {
+            routes,
+            count: mode.count(),
+            is_named: mode.is_named(),
+            sent: None,
+            dirty,
+            log: LogLimit::default(),
+        })
     }
 
     /// Waits until the map may have changed. Logs and retries failures. Cancel safe.
@@ -61,13 +69,18 @@ impl OwnerMap {
             };
 
             self.count = Some(route.shard_count).filter(|count| *count > 0);
+            self.is_named = route.is_named;
             let current = entry(route);
             if previous.as_ref() != Some(&current) {
                 owners.push(current.clone());
             }
             sent.insert(key, current);
         }
-        (is_first || !owners.is_empty()).then_some(Event::Map { shards: self.count, owners })
+        (is_first || !owners.is_empty()).then_some(Event::Map {
+            shards: self.count,
+            named: self.is_named,
+            owners,
+        })
     }
 }
 
@@ -92,7 +105,7 @@ fn entry(route: &Route) -> Owner {
 }
 
 fn removed(previous: Owner) -> Owner {
-    let removed = previous.name.is_some();
+    let removed = previous.name.is_some() || previous.shard.is_some();
     Owner { worker: None, address: None, standbys: Vec::new(), removed, ..previous }
 }
 

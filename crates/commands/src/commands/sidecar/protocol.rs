@@ -40,6 +40,8 @@ pub(super) enum Event {
     Map {
         #[serde(skip_serializing_if = "Option::is_none")]
         shards: Option<u32>,
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        named: bool,
         owners: Vec<Owner>,
     },
     Dial {
@@ -151,7 +153,7 @@ pub(super) struct Owner {
     pub(super) address: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) standbys: Vec<StandbyEntry>,
-    /// Whether its named set no longer has it.
+    /// Whether its set no longer has it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) removed: bool,
 }

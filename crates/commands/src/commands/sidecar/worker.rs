@@ -423,6 +423,7 @@ mod tests {
         let client = cluster.client();
         let mut spec = chain("n", 2).spec;
         spec.policy.partitions = 1;
+        spec.policy.strategy = name("round-robin");
         client.apply_network(&name("n"), spec).await.unwrap();
 
         let profile = WorkerProfile { address: "w:7400".into(), ..WorkerProfile::default() };

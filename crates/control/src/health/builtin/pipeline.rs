@@ -147,6 +147,9 @@ pub(super) fn releasing(context: &HealthContext, ages: &mut Ages) -> Findings {
         if matches!(partition.state, PartitionState::Releasing | PartitionState::Deleted)
             && let age_ms @ RELEASING_MS_MAX.. = ages.of(context, key, record)
             && let Some(id) = key.as_partition()
+            // As in a move, a failing save raises `partition_failed`. An eviction would lose the state of the worker's other partitions.
+            && !quorate_core::internal::policy::of_partition(state, &id)
+                .is_some_and(|facts| facts.must_release && facts.failures.is_unsaved)
         {
             overdue.push(Overdue { id, partition, age_ms });
         }

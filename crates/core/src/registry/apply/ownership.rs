@@ -46,8 +46,8 @@ use crate::{
         options::Spread,
         plan::{Basis, counts_on},
         policy::{
-            PROBATION_CRASHES, PartitionFacts, has_announced_stop, has_gate, is_served, needs_gate,
-            needs_room, of_partition as policy_of,
+            PROBATION_CRASHES, PartitionFacts, StateLoss, has_announced_stop, has_gate, is_served,
+            needs_gate, needs_room, of_partition as policy_of,
         },
         room::{Room, is_protected},
         set::{Set, ShardSet, workers::shard_set_label},
@@ -725,8 +725,7 @@ pub(crate) fn relinquish(draft: &mut Draft<'_>, key: &Key, ending: Ending) {
         if draft.policy(&id).must_release {
             draft.remember(&id, PartitionFacts::end_removal);
             if partition.state != PartitionState::Deleted {
-                let state = PartitionState::Unassigned;
-                return put(draft, key, Partition { owner: None, state, ..(*partition).clone() });
+                return start_afresh(draft, &id, &partition, ending);
             }
         }
         let cancels_move = policy::ownership_ended(draft, id, &partition, ending);
@@ -741,6 +740,28 @@ pub(crate) fn relinquish(draft: &mut Draft<'_>, key: &Key, ending: Ending) {
     }
     let state = PartitionState::Unassigned;
     put(draft, key, Partition { owner: None, state, target, ..(*partition).clone() });
+}
+
+/// Frees a name that has returned during the ownership that ends. Like any partition that is added, it has no epoch yet.
+fn start_afresh(draft: &mut Draft<'_>, id: &PartitionId, partition: &Partition, ending: Ending) {
+    let state = draft.state();
+    if ending.is_crash()
+        && let Some(owner) = &partition.owner
+        && state.policy(&owner.session).is_some_and(|session| session.keeps_state)
+    {
+        let worker = Some(owner.worker.clone());
+        let loss =
+            StateLoss { worker, at_ms: state.time_ms(), is_final: true, ..StateLoss::default() };
+        draft.remember(id, |facts| facts.state_loss = Some(loss));
+    }
+
+    let fresh = Partition {
+        owner: None,
+        epoch: None,
+        state: PartitionState::Unassigned,
+        ..partition.clone()
+    };
+    draft.put(&Key::partition(id), Record::Partition(Arc::new(fresh)));
 }
 
 /// Deletes a partition: immediately if it is unowned, otherwise as a tombstone until the ownership ends. Its work may start

@@ -96,13 +96,14 @@ fn apply(draft: &mut Draft<'_>, session: SessionId, id: &PartitionId, report: &R
     }
 
     let Some(found) = partition(draft, &Key::partition(id)) else { return false };
-    // A removal keeps the epoch, so the owner may give the partition back before it has noticed that.
-    let ends_ownership = match report {
+    let counts_if_deleted = match report {
         Report::Released(..) => true,
+        // A removal keeps the epoch, so the owner may give the partition back before it has noticed that.
         Report::Failed(..) => draft.state().level() >= WITH_SETS,
+        Report::SaveFailed(..) => draft.policy(id).must_release,
         _ => false,
     };
-    if found.state == PartitionState::Deleted && !ends_ownership {
+    if found.state == PartitionState::Deleted && !counts_if_deleted {
         return false;
     }
     if let Report::StateLost(cause) = report {

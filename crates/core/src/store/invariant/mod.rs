@@ -109,7 +109,10 @@ impl State {
             report.require(holds, &id, format_args!("its handoff ends when it is served"));
         }
         for (id, status) in self.all::<PartitionStatus>() {
-            let partition = self.partition(&id).filter(|it| it.state != PartitionState::Deleted);
+            // A removed partition has a status only for the error of its save.
+            let is_removed = self.policy(&id).is_some_and(|facts| facts.must_release);
+            let partition =
+                self.partition(&id).filter(|it| it.state != PartitionState::Deleted || is_removed);
             let fits = partition
                 .is_some_and(|it| it.owner.is_none() == (status.state == OwnerState::Failed));
             report.require(fits, &id, format_args!("its status {} fits it", status.state));

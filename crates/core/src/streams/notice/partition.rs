@@ -19,6 +19,17 @@ fn ownership(change: ChangedRecord<'_>, context: &Context) -> Option<NoticeBody>
     let (before, after) = change.values::<Partition>();
     let owner = |partition: Option<&'_ Partition>| partition.and_then(|it| it.owner.clone());
     let (kind, worker, text) = match (owner(before), owner(after)) {
+        (Some(old), None)
+            if after.is_none()
+                && before?.processes.is_empty()
+                && context.ended.contains(&old.session) =>
+        {
+            let text = format!(
+                "worker {} was lost before it had released it, so the changes since its last save may be lost; the partition is deleted",
+                old.worker
+            );
+            (NoticeKind::PartitionFailed, old.worker, text)
+        }
         (Some(old), None) => lost(&old, after.is_none(), context),
         (None, Some(owner)) if is_deleted(after) => {
             let text =

@@ -34,6 +34,21 @@ fn the_owner_of_a_removed_partition_can_write_until_it_releases_it() {
 }
 
 #[test]
+fn a_failed_save_and_a_crash_after_a_removal_are_reported() {
+    let (mut world, owner, epoch) = served();
+    world.run(&change(&[], &["acme"]));
+    let notices = world.run(&report(&owner, "acme", Report::SaveFailed(epoch, "disk full".into())));
+    assert_eq!(notices, ["partition_error s/acme: on worker s.a: disk full"]);
+    assert!(policy::of_partition(&world.state, &id("acme")).unwrap().failures.is_unsaved);
+    assert_eq!(world.partition("acme").state, PartitionState::Deleted);
+
+    let notices = world.run(&Command::Policy(PolicyCommand::Crashed(owner.session)));
+    let is_loss =
+        |it: &String| it.starts_with("partition_failed s/acme") && it.contains("last save");
+    assert!(notices.iter().any(is_loss), "{notices:?}");
+}
+
+#[test]
 fn a_removed_partition_that_is_given_back_is_deleted() {
     let (mut world, owner, epoch) = served();
     world.run(&change(&[], &["acme"]));
@@ -56,7 +71,9 @@ fn a_name_that_returns_waits_for_its_release_and_keeps_a_new_pin() {
     world.run(&fenced("acme", epoch));
 
     world.run(&Command::ReleasePartition { id: id("acme"), epoch });
-    assert!(world.grant("acme", &owner) > epoch);
+    let notices = world.run(&assign("acme", &owner));
+    assert_eq!(notices, ["partition_assigned s/acme: granted to worker s.a"]);
+    assert!(world.partition("acme").epoch > Some(epoch));
     assert_eq!(policy::of_partition(&world.state, &id("acme")).unwrap().pinned, Some(owner.worker));
 }
 

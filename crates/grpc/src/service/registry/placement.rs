@@ -62,7 +62,7 @@ impl<'a> PlacementQuery<'a> {
         self.ask(move |state, visible| {
             let cluster = cluster(state)?;
             let mut explained = explain(&cluster, &BalancePolicy::of(state.settings()), &id)
-                .ok_or_else(|| missing("partition", &format!("there is no partition {id}")))?;
+                .ok_or_else(|| missing("partition", &why_absent(state, &id)))?;
             explained.leaving = releasing_owner(state, &id);
             if let Some(only) = only {
                 if cluster.worker(&only).is_none() {
@@ -140,6 +140,19 @@ fn releasing_owner(state: &State, id: &PartitionId) -> Option<Name> {
             partition.owner.as_ref().map(|owner| owner.worker.clone())
         }
         _ => None,
+    }
+}
+
+/// Says why a partition has no placement. One that is still stored is a tombstone.
+fn why_absent(state: &State, id: &PartitionId) -> String {
+    match state.partition(id).and_then(|partition| partition.owner.as_ref()) {
+        Some(owner) => {
+            format!(
+                "partition {id} was removed, and waits for worker {} to save and release it",
+                owner.worker
+            )
+        }
+        None => format!("there is no partition {id}"),
     }
 }
 

@@ -184,6 +184,7 @@ fn unsaved<'a>(state: &'a State, id: &PartitionId, record: &PartitionFacts) -> E
     let owner = &state.partition(id)?.owner.as_ref().filter(|_| record.failures.is_unsaved)?.worker;
     let must_split = replicas::of_partition(state, id).is_some_and(|it| it.splits_into.is_some());
     let effect = match record.moving_ms {
+        _ if record.must_release => "its removal waits until a save succeeds",
         _ if must_split && record.may_split(state) => "its split is retried after 30 s",
         Some(_) => "its move waits until a save succeeds",
         None => "the balancer leaves it there for 30 s",
