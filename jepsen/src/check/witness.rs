@@ -157,8 +157,22 @@ fn describe(what: &What) -> Option<String> {
         What::Save(it) => operation(&it.call, &it.step),
         What::Cart(it) => operation(&it.call, &it.step),
         What::Logged(it) => operation(&it.call, &it.step),
-        What::Program(ProgramEvent::Act { shard, epoch, .. }) => {
-            format!("act for shard {shard} with token {}", epoch.token())
+        What::Program(ProgramEvent::Act { shard, epoch, units, .. }) => {
+            let unit =
+                |(resource, names): (_, &Vec<_>)| format!(", {resource} {}", names.join(" "));
+            let units: String = units.iter().map(unit).collect();
+            format!("act for shard {shard} with token {}{units}", epoch.token())
+        }
+        What::Program(ProgramEvent::Send { from, to, error }) => {
+            format!(
+                "send from {} to {} => {}",
+                from.shard,
+                to.shard,
+                error.as_deref().unwrap_or("ok")
+            )
+        }
+        What::Program(ProgramEvent::Link { from, to, state }) => {
+            format!("the link {from}->{to} is {}", state.map_or("deleted", |state| state.as_str()))
         }
         What::Program(ProgramEvent::Registry { partition, now: Some(Shard { holder, .. }) }) => {
             match holder {

@@ -1,8 +1,8 @@
 //! The vocabulary of a test of the user's program: what the registry said, and what the program logged.
 
-use std::{fmt, time::Duration};
+use std::{collections::BTreeMap, fmt, time::Duration};
 
-use quorate_core::{Epoch, MemberId};
+use quorate_core::{Epoch, LinkState, MemberId};
 use serde::{Deserialize, Serialize};
 
 use super::{Event, Nanos};
@@ -72,6 +72,16 @@ pub(crate) struct Shard {
     pub(crate) not_served: Option<String>,
 }
 
+/// The names of units, by resource.
+pub(crate) type Units = BTreeMap<String, Vec<String>>;
+
+/// A shard as the log names it, under one of its grants.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct LoggedGrant {
+    pub(crate) shard: String,
+    pub(crate) epoch: Epoch,
+}
+
 /// Anything about the program other than an operation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "about", rename_all = "snake_case")]
@@ -87,7 +97,21 @@ pub(crate) enum ProgramEvent {
     /// The copies work, and the faults begin.
     Started,
     /// A copy acted as the owner. `shard` is a partition's id, or its name or number within its set.
-    Act { shard: String, epoch: Epoch, at: Nanos },
+    Act {
+        shard: String,
+        epoch: Epoch,
+        at: Nanos,
+        #[serde(default, skip_serializing_if = "Units::is_empty")]
+        units: Units,
+    },
+    /// The change stream reported that a partition takes these resources from a pool.
+    Pooled { partition: String, pool: String, resources: Vec<String> },
+    /// The owner of one shard has tried to reach that of another. With an `error`, it could not.
+    Send { from: LoggedGrant, to: LoggedGrant, error: Option<String> },
+    /// The change stream reported a link between two workers. `None`: it was deleted.
+    Link { from: String, to: String, state: Option<LinkState> },
+    /// The harness has stopped waiting for the links to agree with what the workers had observed by `since`.
+    LinksAwaited { since: Nanos },
     /// A scenario has met the write or the request that it aims at.
     Reached { scenario: Scenario },
     /// The wait for all shards to be served, after healing, has ended.

@@ -7,6 +7,7 @@ pub(crate) mod ability;
 pub(crate) mod aim;
 pub(crate) mod bootstrap;
 mod cpu;
+mod dead_link;
 mod drive;
 pub(crate) mod fault;
 mod hold;

@@ -10,6 +10,7 @@ use quorate_core::MemberId;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
+    aim::busy_owner,
     drive::Fault,
     fault::{FaultClass, FaultKind, Scenario},
     moves::{Placement, gathered, movable_from},
@@ -18,12 +19,13 @@ use super::{
     world::LOOK_EVERY,
 };
 use crate::{
-    check::coverage::Tracker,
+    check::coverage::{Tracker, stale_reads::is_exposed},
     history::{FaultEvent, FaultId, OverEvent, What, program::ProgramEvent},
     net::{
         CutSet, Host, Port, balancer, endpoint,
         nft::Disturbance,
-        relay::{HeldWrite, Relay, Route, Treatment},
+        redirect::{Redirect, Route},
+        relay::{HeldWrite, Relay, Treatment},
     },
 };
 
@@ -35,8 +37,10 @@ const RESPONSE_WITHIN: Duration = Duration::from_secs(2);
 const LOSE_FOR: Duration = Duration::from_millis(6_500);
 /// Long enough for a background task to write, first in the held copy and then in its successor.
 const HOLD_FOR: Duration = Duration::from_millis(2_500);
-/// How long the majority's writes make the isolated coordinator stale.
+/// The shortest time for which the majority's writes make the isolated coordinator stale.
 const ISOLATE_FOR: Duration = Duration::from_secs(4);
+/// How much longer it waits for a read of a stale key. The victim's own keys change only after its session has expired.
+const STALE_READ_WITHIN: Duration = Duration::from_secs(20);
 /// How long a restarted copy may take to serve again. Longer than the TTL.
 const SUCCEED_WITHIN: Duration = Duration::from_secs(15);
 const RENEW_EVERY: Duration = Duration::from_secs(2);
@@ -55,7 +59,13 @@ impl Fault {
             let leader = self.world.monitor.leader();
             aim.hosts.retain(|host| Some(*host) != leader);
         }
-        let aimed = self.span.halt.run_until_cancelled(self.world.take_aim(&aim)).await;
+        let aimed = if scenario == Scenario::WithCoordinator {
+            // The other copies must write, so the victim is given no shards, and should have few.
+            aim.hosts.reverse();
+            Some(self.world.tracked(|it| busy_owner(it, &aim.hosts, self.world.recorder.now())))
+        } else {
+            self.span.halt.run_until_cancelled(self.world.take_aim(&aim)).await
+        };
         let Some(victim) = aimed else { return Ok(()) };
 
         let is_reached = match scenario {
@@ -71,7 +81,7 @@ impl Fault {
     }
 
     async fn lose_responses(&self, victim: MemberId) -> anyhow::Result<bool> {
-        let relay = self.redirect(victim, None, Treatment::LoseResponse).await;
+        let relay = self.relay(victim, Treatment::LoseResponse).await;
         let Some(relay) = relay else { return Ok(false) };
         self.begin(self.id, self.injection.kind, &[victim]);
 
@@ -116,16 +126,18 @@ impl Fault {
     ) -> anyhow::Result<bool> {
         let coordinators = self.world.cluster.founders();
         let mut minority = vec![victim];
-        let mut relay = None;
+        let mut redirect = None;
         if !coordinators.contains(&victim) {
             // Without a follower, the majority continues to write immediately.
             let leader = self.world.monitor.leader();
             let follower = coordinators.iter().copied().find(|host| Some(*host) != leader);
-            relay = self.redirect(victim, follower, Treatment::Pass).await;
-            if relay.is_none() {
+            let follower = follower.unwrap_or(coordinators[0]);
+            let routes = routes_to(follower, coordinators)?;
+            redirect = self.unless_unsupported(Redirect::start(victim, &routes).await);
+            if redirect.is_none() {
                 return Ok(false);
             }
-            minority.extend(follower);
+            minority.push(follower);
         }
         let mut ways = CutSet::default();
         for other in coordinators.iter().chain(copies).filter(|host| !minority.contains(host)) {
@@ -139,13 +151,27 @@ impl Fault {
         let since = self.world.recorder.now();
         let has_worked = self.world.until(WRITE_WITHIN, |it| it.has_worked(victim, since)).await;
         self.world.firewall.disturb(self.id, Disturbance::Cut(ways)).await?;
+        let cut = self.world.recorder.with_lines(<[_]>::len);
         self.pause_for(ISOLATE_FOR).await;
+        let is_reached = if self.world.tracked(|it| it.activity.has_reads_and_writes()) {
+            self.await_stale_read(cut, victim, copies.len()).await
+        } else {
+            has_worked
+        };
+
         self.world.firewall.heal(self.id).await?;
-        if let Some(relay) = relay {
-            relay.stop().await?;
+        if let Some(redirect) = redirect {
+            redirect.stop().await?;
         }
         self.end(self.id);
-        Ok(has_worked)
+        Ok(is_reached)
+    }
+
+    /// Waits until the victim was asked for a key that has changed since the line `cut` of the history. Returns whether it was.
+    async fn await_stale_read(&self, cut: usize, victim: MemberId, copies: usize) -> bool {
+        let recorder = &self.world.recorder;
+        let has_read = || recorder.with_lines(|lines| is_exposed(&lines[cut..], victim, copies));
+        self.await_condition(STALE_READ_WITHIN, has_read).await
     }
 
     /// The writes of a dead copy arrive after its successor has worked.
@@ -153,7 +179,7 @@ impl Fault {
     /// A live copy would cancel them, and its crash is also the fastest way to a new owner. That owner could overwrite them
     /// unseen, so it crashes too before they arrive, and the third one loads what they have left.
     async fn hold_writes(&self, victim: MemberId) -> anyhow::Result<bool> {
-        let relay = self.redirect(victim, None, Treatment::Hold).await;
+        let relay = self.relay(victim, Treatment::Hold).await;
         let Some(relay) = relay else { return Ok(false) };
         self.begin(self.id, self.injection.kind, &[victim]);
         if !self.await_catch(&relay).await {
@@ -207,14 +233,8 @@ impl Fault {
         result
     }
 
-    /// Puts a relay between a copy and the coordinators. With `only`, every address leads to that one.
-    /// `None`: this machine cannot, which the coverage shows.
-    async fn redirect(
-        &self,
-        victim: MemberId,
-        only: Option<MemberId>,
-        treatment: Treatment,
-    ) -> Option<Relay> {
+    /// Puts a relay between a copy and the coordinators.
+    async fn relay(&self, victim: MemberId, treatment: Treatment) -> Option<Relay> {
         let coordinators = self.world.cluster.founders();
         let dialed: Vec<String> = if coordinators.contains(&victim) {
             let peers = coordinators.iter().filter(|host| **host != victim);
@@ -222,26 +242,27 @@ impl Fault {
         } else {
             coordinators.iter().map(|host| balancer::entry(*host)).collect()
         };
-        let route = |dialed: String| {
-            let upstream = only.map_or_else(|| dialed.clone(), |it| endpoint(it, Port::Client));
-            Route { dialed, upstream }
-        };
-        let routes: Vec<Route> = dialed.into_iter().map(route).collect();
-        match Relay::start(victim, &routes, treatment).await {
-            Ok(relay) => Some(relay),
-            Err(error) => {
-                eprintln!("{} is left out: {error:#}", self.injection.kind);
-                None
-            }
-        }
+        self.unless_unsupported(Relay::start(victim, &dialed, treatment).await)
+    }
+
+    /// `None`: this machine cannot redirect connections, which the coverage shows.
+    fn unless_unsupported<T>(&self, started: anyhow::Result<T>) -> Option<T> {
+        started
+            .inspect_err(|error| eprintln!("{} is left out: {error:#}", self.injection.kind))
+            .ok()
     }
 
     async fn await_catch(&self, relay: &Relay) -> bool {
-        let until = Instant::now() + WRITE_WITHIN;
-        while !relay.has_caught() && Instant::now() < until && !self.span.halt.is_cancelled() {
+        self.await_condition(WRITE_WITHIN, || relay.has_caught()).await
+    }
+
+    /// Waits at most this long for a condition, and returns whether it holds.
+    async fn await_condition(&self, within: Duration, holds: impl Fn() -> bool) -> bool {
+        let until = Instant::now() + within;
+        while !holds() && Instant::now() < until && !self.span.halt.is_cancelled() {
             sleep(LOOK_EVERY).await;
         }
-        relay.has_caught()
+        holds()
     }
 
     async fn pause_for(&self, time: Duration) {
@@ -262,6 +283,19 @@ impl Fault {
     fn end(&self, id: FaultId) {
         self.world.recorder.add(What::Over(OverEvent { id }));
     }
+}
+
+/// Returns the routes by which every address of the cluster, for gRPC and for HTTP, leads to one coordinator.
+fn routes_to(only: MemberId, coordinators: &[MemberId]) -> anyhow::Result<Vec<Route>> {
+    let mut routes = Vec::new();
+    for port in [Port::Client, Port::Metrics] {
+        let target = endpoint(only, port).parse()?;
+        for coordinator in coordinators {
+            let dialed = balancer::address(port).unwrap_or_else(|| endpoint(*coordinator, port));
+            routes.push(Route { dialed: dialed.parse()?, target });
+        }
+    }
+    Ok(routes)
 }
 
 /// Keeps the writes' session from expiring, as a faster restart or a change of the leader would.

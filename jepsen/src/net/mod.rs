@@ -10,6 +10,7 @@ pub(crate) mod dns;
 pub(crate) mod isolate;
 pub(crate) mod namespace;
 pub(crate) mod nft;
+pub(crate) mod redirect;
 pub(crate) mod relay;
 pub(crate) mod secured;
 pub(crate) mod tool;

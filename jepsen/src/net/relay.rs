@@ -10,11 +10,9 @@
 
 use std::{
     future::{pending, poll_fn},
-    net::SocketAddr,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use anyhow::Context as _;
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
 use hyper::{
@@ -34,7 +32,10 @@ use tonic::{
 };
 use tonic_types::StatusExt as _;
 
-use super::{Host, namespace, tool};
+use super::{
+    Host,
+    redirect::{Redirect, Route},
+};
 
 /// The flag and the length before each gRPC message.
 const PREFIX_BYTES: usize = 5;
@@ -56,22 +57,15 @@ const WRITES: [&str; 8] = [
 /// What happens to the copy's writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Treatment {
-    Pass,
     /// They are applied, and get no response.
     LoseResponse,
     /// They are kept, and get no response. [`Relay::stop`] returns them.
     Hold,
 }
 
-/// Connections that the copy opens to `dialed` lead to `upstream`. Both are `ip:port`.
-pub(crate) struct Route {
-    pub(crate) dialed: String,
-    pub(crate) upstream: String,
-}
-
 /// The proxy of one host.
 pub(crate) struct Relay {
-    host: MemberId,
+    redirect: Redirect,
     caught: Arc<Mutex<Caught>>,
     listeners: JoinSet<()>,
 }
@@ -105,23 +99,23 @@ struct Proxy {
 }
 
 impl Relay {
-    /// Redirects a host's new connections, and resets its current ones. Fails on a kernel without NAT.
+    /// Takes over a host's connections to these addresses, which are `ip:port`. Fails on a kernel without NAT.
     pub(crate) async fn start(
         host: MemberId,
-        routes: &[Route],
+        addresses: &[String],
         treatment: Treatment,
     ) -> anyhow::Result<Self> {
-        let mut relay = Self { host, caught: Arc::default(), listeners: JoinSet::new() };
-        let mut redirects = Vec::new();
-        for route in routes {
+        let caught = Arc::<Mutex<Caught>>::default();
+        let mut listeners = JoinSet::new();
+        let mut routes = Vec::new();
+        for address in addresses {
             let listener = TcpListener::bind((Host::Clients.address(), 0)).await?;
-            redirects.push((route.dialed.parse()?, listener.local_addr()?));
-            let upstream = Endpoint::new(format!("http://{}", route.upstream))?.connect_lazy();
-            let proxy = Proxy { upstream, treatment, caught: relay.caught.clone() };
-            relay.listeners.spawn(proxy.listen(listener));
+            routes.push(Route { dialed: address.parse()?, target: listener.local_addr()? });
+            let upstream = Endpoint::new(format!("http://{address}"))?.connect_lazy();
+            let proxy = Proxy { upstream, treatment, caught: caught.clone() };
+            listeners.spawn(proxy.listen(listener));
         }
-        run_nft(host, &table(&redirects)).await?;
-        Ok(relay)
+        Ok(Self { redirect: Redirect::start(host, &routes).await?, caught, listeners })
     }
 
     /// Whether it has lost a response or holds a write.
@@ -133,7 +127,7 @@ impl Relay {
     /// Closes the host's connections, and lets its new ones go to the coordinators again.
     pub(crate) async fn stop(mut self) -> anyhow::Result<Vec<HeldWrite>> {
         self.listeners.shutdown().await;
-        run_nft(self.host, "delete table ip relay\n").await?;
+        self.redirect.stop().await?;
         Ok(std::mem::take(&mut lock(&self.caught).held))
     }
 }
@@ -179,9 +173,6 @@ impl Proxy {
     /// An error resets the stream, which leaves the outcome unknown to the copy.
     async fn serve(self, request: Request<Incoming>) -> anyhow::Result<Response<Body>> {
         let path = request.uri().path();
-        if self.treatment == Treatment::Pass {
-            return forward(self.upstream, request.map(Body::new)).await;
-        }
         if path == PIPELINE {
             // It mixes reads and writes. The library then uses unary RPCs, as with the first release.
             return Ok(Status::unimplemented("no pipelining").into_http());
@@ -234,27 +225,6 @@ fn changes_something(transaction: &[u8]) -> bool {
     let Ok(request) = v1::TransactionRequest::decode(payload(transaction)) else { return true };
     let mut steps = request.success.iter().chain(&request.failure);
     steps.any(|step| !matches!(step.operation, Some(v1::operation::Operation::Get(_))))
-}
-
-/// NAT applies only to new connections. Packets of older ones keep their address, and so reach the second chain.
-fn table(redirects: &[(SocketAddr, SocketAddr)]) -> String {
-    let mut redirect = String::new();
-    let mut reset = String::new();
-    for (dialed, relay) in redirects {
-        let packets = format!("ip daddr {} tcp dport {}", dialed.ip(), dialed.port());
-        redirect.push_str(&format!(" {packets} dnat to {relay};"));
-        reset.push_str(&format!(" {packets} reject with tcp reset;"));
-    }
-    format!(
-        "table ip relay {{\n  chain new {{ type nat hook output priority -100;{redirect} }}\n  \
-         chain old {{ type filter hook output priority 0;{reset} }}\n}}\n"
-    )
-}
-
-async fn run_nft(host: MemberId, input: &str) -> anyhow::Result<()> {
-    let entered = namespace::enter_option(host);
-    let done = tool::run_with_input("nsenter", &[&entered, "nft", "-f", "-"], input).await;
-    done.with_context(|| format!("redirect the connections of host{host}"))
 }
 
 fn lock(caught: &Mutex<Caught>) -> MutexGuard<'_, Caught> {

@@ -12,7 +12,7 @@ use serde_json::{Value, from_slice};
 use crate::{
     history::{
         Event, Nanos, Process, Stamp, Step, What,
-        program::{Function, LoggedAnswer, LoggedCall, ProgramEvent},
+        program::{Function, LoggedAnswer, LoggedCall, LoggedGrant, ProgramEvent, Units},
     },
     net::Host,
 };
@@ -29,6 +29,15 @@ enum Entry {
         epoch: Value,
         token: Option<u64>,
         at_ms: f64,
+        units: Option<Units>,
+    },
+    Send {
+        shard: Value,
+        token: u64,
+        to: Value,
+        to_token: u64,
+        #[serde(default)]
+        error: Value,
     },
     Invoke {
         id: Value,
@@ -103,8 +112,21 @@ impl Parser {
             _ => None,
         };
         let (id, mut step) = match entry {
-            Entry::Act { shard, epoch, token, at_ms } => {
-                return self.act(text(shard), read_epoch(&epoch, token)?, at_ms, now);
+            Entry::Act { shard, epoch, token, at_ms, units } => {
+                return Ok(What::Program(ProgramEvent::Act {
+                    shard: text(shard),
+                    epoch: read_epoch(&epoch, token)?,
+                    at: self.read_time(at_ms, now)?,
+                    units: units.unwrap_or_default(),
+                }));
+            }
+            Entry::Send { shard, token, to, to_token, error } => {
+                let error = (!error.is_null()).then(|| text(error));
+                return Ok(What::Program(ProgramEvent::Send {
+                    from: read_grant(shard, token)?,
+                    to: read_grant(to, to_token)?,
+                    error: error.filter(|error| !error.is_empty()),
+                }));
             }
             Entry::Invoke { id, f, key, value, expected } => {
                 return self.invoke(
@@ -145,14 +167,16 @@ impl Parser {
         Ok(What::Logged(Event { process, node: None, call, step: Step::Invoke }))
     }
 
-    fn act(&self, shard: String, epoch: Epoch, at_ms: f64, now: Nanos) -> Result<What, String> {
+    fn read_time(&self, at_ms: f64, now: Nanos) -> Result<Nanos, &'static str> {
         let at = std::time::Duration::try_from_secs_f64((at_ms - self.origin_ms) / 1_000.0).ok();
         let at = at.and_then(|at| u64::try_from(at.as_nanos()).ok()).map(Nanos);
-        let at = at
-            .filter(|at| at.seconds() < now.seconds() + 1.0)
-            .ok_or("`at_ms` must be the current Unix time in milliseconds")?;
-        Ok(What::Program(ProgramEvent::Act { shard, epoch, at }))
+        at.filter(|at| at.seconds() < now.seconds() + 1.0)
+            .ok_or("`at_ms` must be the current Unix time in milliseconds")
     }
+}
+
+fn read_grant(shard: Value, token: u64) -> Result<LoggedGrant, &'static str> {
+    Ok(LoggedGrant { shard: text(shard), epoch: read_epoch(&Value::Null, Some(token))? })
 }
 
 fn read_epoch(epoch: &Value, token: Option<u64>) -> Result<Epoch, &'static str> {

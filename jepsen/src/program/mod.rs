@@ -31,6 +31,7 @@ use crate::{
     },
     nemesis::{
         WORK_WITHIN,
+        fault::FaultClass,
         moves::{movable, rotated},
         world::World,
     },
@@ -96,6 +97,8 @@ pub(crate) struct UserProgram {
     round_trips: u64,
     /// How long the faults wait for work: longer if the user has said that there is some.
     work_within: Duration,
+    /// Whether a link between two copies may be cut. Embedded copies could lose their sessions by that.
+    cuts_link: bool,
     client: Task,
     log: Task,
     registry: Task,
@@ -172,6 +175,8 @@ impl UserProgram {
         let (client, registry, progress) = Default::default();
         let work_within = if run.minimum().ops > 0 { START_WITHIN } else { WORK_WITHIN };
         let round_trips = (run.time / SECONDS_PER_ROUND_TRIP).min(ROUND_TRIPS_MAX);
+        let is_partition = |class: &_| matches!(class, FaultClass::Partition | FaultClass::Mixed);
+        let cuts_link = !args.embedded && run.classes().iter().any(is_partition);
         Ok(Self {
             args,
             launch,
@@ -179,6 +184,7 @@ impl UserProgram {
             world,
             round_trips,
             work_within,
+            cuts_link,
             client,
             log,
             registry,
@@ -410,6 +416,17 @@ impl UserProgram {
         None
     }
 
+    /// Compares the connection map with the program's sends, as it is and then while one link dies and recovers.
+    async fn check_links(&self) -> anyhow::Result<()> {
+        if self.world.tracked(|it| it.links.has_sends())
+            && self.world.await_links().await
+            && self.cuts_link
+        {
+            self.world.kill_link().await?;
+        }
+        Ok(())
+    }
+
     /// Waits for the work that the program has done all the time. Returns whether it came.
     async fn keeps_working(&self, since: Nanos) -> bool {
         if !self.world.tracked(Tracker::has_stopped) {
@@ -428,6 +445,7 @@ impl UserProgram {
                 let since = self.bench.recorder.now().minus(QUIET_FOR);
                 self.world.observe(Observation { since, is_last: true }).await;
             }
+            self.check_links().await?;
         }
         self.client.stop().await;
         if let Some(line) = &self.args.check {

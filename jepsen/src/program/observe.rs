@@ -1,4 +1,4 @@
-//! Copies the partition registry and the programs' log into the history.
+//! Copies the partition registry, the links between workers and the programs' log into the history.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,8 +11,8 @@ use std::{
 use anyhow::{anyhow, ensure};
 use quorate_client::{Client, Start, WatchEvent, WatchOptions};
 use quorate_core::{
-    Filter, Kind, MemberId, OwnerState, Partition, PartitionState, PartitionStatus, Record,
-    RecordValue as _, Revision, WorkerState,
+    Allocation, Change, Filter, Kind, Link, MemberId, OwnerState, Partition, PartitionState,
+    PartitionStatus, Record, RecordValue as _, Revision, WorkerState,
 };
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -83,7 +83,13 @@ pub(super) async fn registry(
     let mut watch = client.watch(WatchOptions {
         start: Start::From(Revision(1)),
         filter: Filter {
-            kinds: vec![Kind::Worker, Kind::Partition, Kind::PartitionStatus],
+            kinds: vec![
+                Kind::Worker,
+                Kind::Partition,
+                Kind::PartitionStatus,
+                Kind::Allocation,
+                Kind::Link,
+            ],
             ..Filter::default()
         },
         progress_interval: PROGRESS_INTERVAL,
@@ -96,6 +102,12 @@ pub(super) async fn registry(
         let mut workers = BTreeSet::new();
         if let WatchEvent::Changes { changes, .. } = event {
             for change in changes {
+                if matches!(change.key.kind, Kind::Allocation | Kind::Link) {
+                    if let Some(event) = pooled(&change).or_else(|| link(&change)) {
+                        recorder.add(What::Program(event));
+                    }
+                    continue;
+                }
                 let id = change.key.text().into_owned();
                 let ids = if change.key.kind == Kind::Worker { &mut workers } else { &mut changed };
                 ids.insert(id.clone());
@@ -124,6 +136,28 @@ pub(super) async fn registry(
         }
         progress.send_replace(revision);
     }
+}
+
+/// Returns `None` unless the change is that of a partition's allocation.
+fn pooled(change: &Change) -> Option<ProgramEvent> {
+    let allocation = Allocation::of(&change.current.as_ref()?.value)?;
+    let quorate_core::Holder::Partition(partition) = &allocation.holder else { return None };
+    Some(ProgramEvent::Pooled {
+        partition: partition.to_string(),
+        pool: change.key.id::<Allocation>()?.pool.to_string(),
+        resources: allocation.amount.iter().map(|(name, _)| name.to_string()).collect(),
+    })
+}
+
+/// Returns `None` unless the change is that of a link.
+fn link(change: &Change) -> Option<ProgramEvent> {
+    let id = change.key.id::<Link>()?;
+    let link = change.current.as_ref().and_then(|record| Link::of(&record.value));
+    Some(ProgramEvent::Link {
+        from: id.from.to_string(),
+        to: id.to.to_string(),
+        state: link.map(Link::state),
+    })
 }
 
 fn shard(

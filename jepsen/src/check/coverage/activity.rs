@@ -114,6 +114,11 @@ impl Activity {
         self.kinds.iter().any(|(kind, it)| ![ACT, READ].contains(kind) && it.has_succeeded())
     }
 
+    /// Whether both a read and a write have succeeded, so that a stale read could be recognised.
+    pub(crate) fn has_reads_and_writes(&self) -> bool {
+        self.has_writes() && self.kinds.get(READ).is_some_and(Tally::has_succeeded)
+    }
+
     /// The kinds that succeeded only after the faults had begun. The harness cannot wait for a kind
     /// that it has not seen, such as a final read, so that one is excused if other work was done.
     pub(super) fn missing_before(&self) -> impl Iterator<Item = &'static str> {

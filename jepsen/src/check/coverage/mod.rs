@@ -6,6 +6,7 @@
 
 pub(crate) mod activity;
 mod chance;
+pub(crate) mod stale_reads;
 mod stalls;
 mod strikes;
 #[cfg(test)]
@@ -13,10 +14,13 @@ mod tests;
 
 use std::{collections::BTreeMap, time::Duration};
 
-use quorate_core::MemberId;
+use quorate_core::{LinkState, MemberId};
 use serde::Serialize;
 
-use super::{Check, Finding, program::service::Service};
+use super::{
+    Check, Finding,
+    program::{links::Links, service::Service},
+};
 use crate::{
     history::{Line, Nanos, Start, What, program::ProgramEvent},
     nemesis::fault::Scenario,
@@ -41,6 +45,7 @@ pub(crate) struct Coverage {
 #[derive(Default)]
 pub(crate) struct Tracker {
     pub(crate) service: Service,
+    pub(crate) links: Links,
     pub(crate) activity: Activity,
     lines_read: usize,
     start: Option<Start>,
@@ -182,6 +187,9 @@ impl Tracker {
         if !self.service.has_shards() {
             limits.push("ownership was not checked: the program has no shards");
         }
+        if self.links.has_sends() && !self.links.has_compared(LinkState::Broken) {
+            limits.push("no dead link was compared with the connection map: that takes the class partition, and a send that fails");
+        }
         if self.has_client_ended {
             limits.push("the --client exited before the run ended; it should send load until it gets SIGTERM");
         }
@@ -213,6 +221,7 @@ impl Tracker {
             _ => {}
         }
         self.service.apply(line);
+        self.links.apply(line, &self.service);
         if let Some(mut response) = self.activity.apply(line, &self.service) {
             response.host = response.host.filter(|host| self.service.may_own(*host));
             self.responses_with_host += usize::from(response.host.is_some());

@@ -1,11 +1,14 @@
-//! The rules for the user's program: of its shards in `ownership`, and of the operations that it logged in `objects`.
+//! The rules for the user's program: of its shards in `ownership`, of their units in `units`, of the connection map in
+//! `links`, and of the operations that it logged in `objects`.
 
+pub(crate) mod links;
 mod list;
 mod objects;
 pub(crate) mod ownership;
 pub(crate) mod service;
 #[cfg(test)]
 mod tests;
+mod units;
 
 use std::ops::Range;
 
@@ -39,6 +42,10 @@ pub(crate) fn check(
     });
     let mut is_observed = service.has_shards() || !operations.is_empty();
     let Found { mut findings, mut work } = ownership::check(tracker, start);
+    for found in [units::check(service), tracker.links.found()] {
+        findings.extend(found.findings);
+        work.extend(found.work);
+    }
     findings.extend(objects::check(&operations));
     work.extend(objects::unconfirmed_counts(&operations).map(counter::hidden_duplicates));
     findings.extend(order::check(registers));

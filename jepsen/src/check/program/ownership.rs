@@ -93,9 +93,7 @@ pub(crate) fn stale_acts(service: &Service) -> Vec<StaleActs<'_>> {
         while let Some(grant) = grants.next() {
             let is_other = |it: &&Grant| it.holder.session != grant.holder.session;
             let Some(successor) = grants.clone().find(is_other) else { break };
-            // The successor's own `at_ms` is no proof: it is taken before the ownership is checked.
-            let proof =
-                service.acts_of(successor).map(|it| it.logged).fold(successor.from, Point::min);
+            let proof = service.proof_of(successor);
             let acts: Vec<_> = service.acts_of(grant).filter(|it| it.at > proof.time).collect();
             if !acts.is_empty() {
                 stale.push(StaleActs { grant, acts, successor, proof });

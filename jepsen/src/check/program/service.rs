@@ -11,7 +11,7 @@ use quorate_core::{Epoch, MemberId};
 use crate::{
     history::{
         FaultEvent, FaultId, Line, LineIndex, Nanos, What,
-        program::{Holder, ProgramEvent, Shard},
+        program::{Holder, ProgramEvent, Shard, Units},
     },
     nemesis::fault::{FaultClass, FaultKind},
 };
@@ -30,6 +30,8 @@ pub(crate) struct Service {
     pub(super) successions: BTreeMap<String, Vec<GrantId>>,
     /// By the shard's name in the log. An act can be read before its grant.
     pub(super) acts: BTreeMap<Epoch, BTreeMap<String, Vec<Act>>>,
+    /// By partition and resource, the pool that provides it.
+    pools: BTreeMap<String, BTreeMap<String, String>>,
     /// Sessions whose process has ended.
     dead: BTreeSet<String>,
     stalled: BTreeMap<FaultId, Vec<MemberId>>,
@@ -76,6 +78,7 @@ pub(crate) struct Act {
     /// The program checked its ownership after this time, and before the act was `logged`.
     pub(crate) at: Nanos,
     pub(crate) logged: Point,
+    pub(crate) units: Units,
 }
 
 /// A period in which a shard was unserved.
@@ -183,6 +186,17 @@ impl Service {
         self.logs_of(grant).flatten()
     }
 
+    /// Returns the first line that shows that a grant was made. An act's own `at_ms` is no proof: it is taken before the
+    /// ownership is checked.
+    pub(super) fn proof_of(&self, grant: &Grant) -> Point {
+        self.acts_of(grant).map(|act| act.logged).fold(grant.from, Point::min)
+    }
+
+    /// Returns the pool from which a partition takes a resource. `None`: it is the worker's own.
+    pub(super) fn pool_of(&self, partition: &str, resource: &str) -> Option<&String> {
+        self.pools.get(partition)?.get(resource)
+    }
+
     /// How many acts were logged under a grant since a time.
     pub(crate) fn acts_since(&self, grant: &Grant, since: Nanos) -> usize {
         self.logs_of(grant)
@@ -243,9 +257,13 @@ impl Service {
                     self.moving.extend(self.owner(id).map(|it| (id.clone(), it.epoch)));
                 }
             }
-            ProgramEvent::Act { shard, epoch, at } => {
+            ProgramEvent::Act { shard, epoch, at, units } => {
                 let acts = self.acts.entry(*epoch).or_default().entry(shard.clone()).or_default();
-                acts.push(Act { at: *at, logged: point });
+                acts.push(Act { at: *at, logged: point, units: units.clone() });
+            }
+            ProgramEvent::Pooled { partition, pool, resources } => {
+                let pools = self.pools.entry(partition.clone()).or_default();
+                pools.extend(resources.iter().map(|resource| (resource.clone(), pool.clone())));
             }
             _ => {}
         }

@@ -1,6 +1,6 @@
 //! Logs as programs write them, through the parser and the checkers.
 
-use quorate_core::{Epoch, MemberId};
+use quorate_core::{Epoch, LinkState, MemberId};
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use serde_json::{Value, json};
 
@@ -353,6 +353,8 @@ fn bad_lines_name_their_mistake_and_never_panic() {
         (r#"{"type":"act","shard":1,"epoch":"0.7","at_ms":1.7e9}"#, "milliseconds"),
         (r#"{"type":"act","shard":1,"epoch":"0.7","at_ms":1.7e18}"#, "milliseconds"),
         (r#"{"type":"act","shard":1,"epoch":"0.7"}"#, "at_ms"),
+        (r#"{"type":"act","shard":1,"token":7,"at_ms":1.7e12,"units":["0"]}"#, "expected a map"),
+        (r#"{"type":"send","shard":1,"token":7,"to":"totals/3"}"#, "to_token"),
     ] {
         let mut parser = Parser::new(1.7e12);
         parser.parse(invoke.as_bytes(), Nanos(0)).unwrap();
@@ -364,4 +366,91 @@ fn bad_lines_name_their_mistake_and_never_panic() {
             assert_ne!(parser.parse(&bytes, Nanos(0)), Err(String::new()));
         }
     }
+}
+
+impl Run {
+    /// Logs an act with unit 0 of a resource, which was decided just before its line.
+    fn uses(self, partition: &str, token: u64, resource: &str) -> Self {
+        let at_ms = self.0.len() * 1_000 - 1;
+        self.log(&json!({
+            "type": "act", "shard": partition, "token": token, "at_ms": at_ms, "units": {resource: ["0"]}
+        }))
+    }
+
+    fn takes_licence(self, partition: &str) -> Self {
+        self.event(ProgramEvent::Pooled {
+            partition: partition.to_owned(),
+            pool: "licences".to_owned(),
+            resources: vec!["licence".to_owned()],
+        })
+    }
+
+    /// Returns a run in which `w4` sends to `w5`.
+    fn connected() -> Self {
+        Self::new().grant_of("ingest/a", 4, "0.5").grant_of("totals/3", 5, "0.6")
+    }
+
+    fn send(self, error: Option<&str>) -> Self {
+        self.log(&json!({
+            "type": "send", "shard": "a", "token": 5, "to": "totals/3", "to_token": 6, "error": error
+        }))
+    }
+
+    fn link(self, state: LinkState) -> Self {
+        self.event(ProgramEvent::Link { from: "w4".into(), to: "w5".into(), state: Some(state) })
+    }
+
+    /// Lets the harness wait for the map as long as it may, after `meanwhile` has happened in that wait.
+    fn await_links(self, meanwhile: impl FnOnce(Self) -> Self) -> Self {
+        let since = self.0.last().unwrap().time;
+        let waited = (0..15).fold(meanwhile(self), |run, _| run.add(What::Heal));
+        waited.event(ProgramEvent::LinksAwaited { since })
+    }
+}
+
+#[test]
+fn a_unit_of_a_pool_may_pass_to_another_shard_but_not_be_shared() {
+    let first = || {
+        let run = Run::new().takes_licence("test/a").takes_licence("test/b");
+        run.grant_of("test/a", 4, "0.5").uses("test/a", 5, "licence")
+    };
+    let passed = || first().grant_of("test/b", 5, "0.9").uses("test/b", 9, "licence");
+    assert_eq!(passed().findings(), []);
+
+    let text = "licence 0 of pool licences had two users: test/a on host4, and test/b on host5";
+    passed().uses("test/a", 5, "licence").finds(Verdict::Invalid, text, 3);
+    let reported_late = first().uses("test/b", 9, "licence").uses("test/a", 5, "licence");
+    reported_late.grant_of("test/b", 5, "0.9").finds(Verdict::Invalid, text, 2);
+}
+
+#[test]
+fn units_of_the_same_name_are_one_unit_only_on_one_worker() {
+    let both = |host| {
+        let run = Run::new().grant_of("test/a", 4, "0.5").grant_of("test/b", host, "0.5");
+        run.uses("test/a", 5, "gpu").uses("test/b", 5, "gpu")
+    };
+    assert_eq!(both(5).findings(), []);
+    both(4).finds(Verdict::Invalid, "gpu 0 of worker w4 had two users", 3);
+}
+
+#[test]
+fn a_link_that_stays_different_from_the_last_send_is_a_violation() {
+    let recovered = || Run::connected().send(Some("refused")).link(LinkState::Broken).send(None);
+    assert_eq!(recovered().await_links(|run| run.link(LinkState::Up)).findings(), []);
+    let text = "from w4 to w5 succeed, but the connection map shows their link as broken";
+    recovered().await_links(|run| run.send(None)).finds(Verdict::Invalid, text, 2);
+
+    let dead = Run::connected().link(LinkState::Up).send(Some("timeout"));
+    dead.await_links(|run| run).finds(Verdict::Invalid, "fail, but", 2);
+    let silent = Run::connected().link(LinkState::Unknown).send(None);
+    silent.await_links(|run| run).finds(Verdict::Invalid, "as unknown", 2);
+    Run::connected().send(None).await_links(|run| run).finds(Verdict::Invalid, "shards connect", 1);
+}
+
+#[test]
+fn a_link_need_not_show_a_recent_send_or_one_to_a_former_owner() {
+    let up = || Run::connected().link(LinkState::Up).send(None);
+    assert_eq!(up().await_links(|run| run.send(Some("timeout"))).findings(), []);
+    let moved = up().send(Some("timeout")).grant_of("totals/3", 6, "0.9");
+    assert_eq!(moved.await_links(|run| run).findings(), []);
 }
