@@ -23,7 +23,7 @@ pub(crate) const TRUE_WITHIN: Duration = Duration::from_secs(15);
 #[derive(Default)]
 pub(crate) struct Links {
     /// In the order of time. A send can be read before its grants.
-    sends: Vec<Send>,
+    sends: Vec<LoggedSend>,
     /// By the names of the two workers.
     records: BTreeMap<(String, String), LinkRecord>,
     /// The observation of each comparison that was made.
@@ -31,7 +31,7 @@ pub(crate) struct Links {
     findings: Vec<Finding>,
 }
 
-struct Send {
+struct LoggedSend {
     from: LoggedGrant,
     to: LoggedGrant,
     observed: LinkState,
@@ -61,7 +61,7 @@ impl Links {
         match event {
             ProgramEvent::Send { from, to, error } => {
                 let observed = if error.is_some() { LinkState::Broken } else { LinkState::Up };
-                self.sends.push(Send {
+                self.sends.push(LoggedSend {
                     from: from.clone(),
                     to: to.clone(),
                     observed,
