@@ -35,6 +35,7 @@ pub(crate) mod apply;
 pub mod component;
 pub(crate) mod invariant;
 pub(crate) mod labels;
+mod load;
 pub(crate) mod options;
 pub mod plan;
 pub(crate) mod policy;

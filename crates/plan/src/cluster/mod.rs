@@ -25,7 +25,10 @@ pub(crate) mod view;
 
 pub use balancing::rebalance::rebalance;
 pub use explanations::explain::{explain, explain_worker, what_if_lost};
-pub use placement::place::{Candidate, grant, place};
+pub use placement::{
+    fair_share::worker_loads,
+    place::{Candidate, grant, place},
+};
 pub use policy::{BalancePolicy, MoveScope};
 pub use view::{
     ClusterError, ClusterView, DISTANCE_LABELS, PartitionSpec, Traffic, Wish, WorkerSpec,

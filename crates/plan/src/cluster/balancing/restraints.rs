@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_core::{Name, State, WorkerState, registry::plan::Plan};
 
 use super::rebalance::{Draft, rebalance_with};
-use crate::cluster::{holds::Holds, policy::BalancePolicy, view::ClusterView};
+use crate::cluster::{
+    holds::Holds, placement::fair_share::FairShare, policy::BalancePolicy, view::ClusterView,
+};
 
 /// What restrains a plan, other than the policy and cooldowns.
 #[derive(Debug, Clone, Copy)]
@@ -96,13 +98,18 @@ fn restrained_plan(
 #[must_use]
 pub fn relative_loads(view: &ClusterView) -> BTreeMap<Name, u64> {
     let draft = Draft::new(view, BalancePolicy::default());
-    let fair = draft.fair_by_fleet();
-    let relative = |worker: u32| {
-        let load = draft.usage.load(worker).saturating_mul(1_000_000);
-        let at = worker as usize;
-        Some((view.workers[at].name.clone(), load.checked_div(fair[&view.fleets[at]])?))
-    };
-    draft.by_load().filter_map(relative).collect()
+    let usage = &draft.usage;
+    let mut loads = BTreeMap::new();
+    for workers in draft.fleets().values() {
+        let fair = FairShare::among(usage, workers, None);
+        if fair.is_idle() {
+            continue;
+        }
+        for &worker in workers {
+            loads.insert(view.workers[worker as usize].name.clone(), fair.load_of(usage, worker));
+        }
+    }
+    loads
 }
 
 /// Returns those of `workers` in whose fleets no partition has a reported load.

@@ -7,7 +7,11 @@ use quorate_core::{
 
 use super::risks::plan_without;
 use crate::cluster::{
-    balancing::rebalance::mul_ppm, placement::usage::Usage, policy::BalancePolicy,
+    placement::{
+        fair_share::{FAIR_PPM, FairShare},
+        usage::Usage,
+    },
+    policy::BalancePolicy,
     view::ClusterView,
 };
 
@@ -21,7 +25,7 @@ pub fn explain(
 ) -> Option<Explanation> {
     let partition = view.partition(id)?;
     let usage = Usage::new(view);
-    let fair = fair_share(&usage, partition);
+    let fair = usage.fair_share_for(partition);
     let home = usage.of(partition);
     let others = view.worker_numbers().filter(|worker| home != Some(*worker));
     let mut others: Vec<(u64, i64, Alternative)> = others
@@ -42,8 +46,8 @@ pub fn explain(
         worker: home.map(|worker| view.workers()[worker as usize].name.clone()),
         leaving: None,
         traffic: home.map_or(0, |worker| usage.traffic(partition, worker)),
-        load_ppm: home.map_or(0, |worker| usage.load(worker)),
-        fair_ppm: fair,
+        load_ppm: home.map_or(0, |worker| usage.relative_loads()[worker as usize]),
+        fair_ppm: FAIR_PPM,
         others: others.into_iter().map(|(.., other)| other).collect(),
     })
 }
@@ -60,25 +64,13 @@ pub fn explain_worker(
     let (partition, worker) = (view.partition(id)?, view.worker(worker)?);
     let usage = Usage::new(view);
     let elsewhere = usage.of(partition) != Some(worker);
-    elsewhere.then(|| verdict(&usage, policy, fair_share(&usage, partition), partition, worker))
-}
-
-/// Returns the fair share in the fleet that can run a partition. Other services in the cluster do not count.
-fn fair_share(usage: &Usage<'_>, partition: u32) -> u64 {
-    let view = usage.view;
-    let active = || view.worker_numbers().filter(|worker| view.is_active(*worker));
-    let Some(host) = active().find(|worker| view.lacks(partition, *worker).is_none()) else {
-        return usage.fair();
-    };
-    let is_peer = |worker: &u32| view.fleets[*worker as usize] == view.fleets[host as usize];
-    let fleet: Vec<u32> = active().filter(is_peer).collect();
-    if fleet.len() == active().count() { usage.fair() } else { usage.fair_among(&fleet) }
+    elsewhere.then(|| verdict(&usage, policy, usage.fair_share_for(partition), partition, worker))
 }
 
 fn verdict(
     usage: &Usage<'_>,
     policy: &BalancePolicy,
-    fair: u64,
+    fair: FairShare,
     partition: u32,
     worker: u32,
 ) -> Verdict {
@@ -86,8 +78,8 @@ fn verdict(
         return Verdict::Blocked(blocked);
     }
     let here = usage.of(partition).map_or(0, |home| usage.traffic(partition, home));
-    let load_ppm = usage.load_with(worker, partition);
-    let ceiling = mul_ppm(fair, 1_000_000 + u64::from(policy.tolerance.above_ppm));
+    let load_ppm = fair.load_with(usage, worker, partition);
+    let ceiling = FAIR_PPM + u64::from(policy.tolerance.above_ppm);
     Verdict::Possible {
         traffic: usage.traffic(partition, worker).saturating_sub(here),
         load_ppm,

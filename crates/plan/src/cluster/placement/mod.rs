@@ -1,5 +1,6 @@
 //! Chooses a worker for a partition that has no owner, and for a standby.
 
+pub(crate) mod fair_share;
 pub(crate) mod links;
 pub(crate) mod no_fit;
 pub(crate) mod place;

@@ -258,7 +258,16 @@ impl<'a> Usage<'a> {
 
     /// Like `fair`, but only for `workers` and their partitions.
     pub(crate) fn fair_among(&self, workers: &[u32]) -> u64 {
-        self.weights.even_load(workers, self.usage_of_workers(workers).into_iter())
+        self.fair_with(workers, None)
+    }
+
+    /// Like `fair_among`, if the workers also had an `arriving` partition.
+    pub(crate) fn fair_with(&self, workers: &[u32], arriving: Option<u32>) -> u64 {
+        let mut totals = self.usage_of_workers(workers);
+        for (at, usage) in arriving.iter().flat_map(|it| self.view.effective_usage(*it).iter()) {
+            *totals.entry(at).or_default() += usage;
+        }
+        self.weights.even_load(workers, totals.into_iter())
     }
 
     /// Returns a partition's traffic cost on `worker`: the sum of rate times distance over its
@@ -321,11 +330,12 @@ impl<'a> Usage<'a> {
 
     pub(crate) fn standing(&self) -> Standing {
         let takers = self.view.worker_numbers().filter(|worker| self.view.is_active(*worker));
+        let relative = self.relative_loads();
         let workers: Vec<WorkerStanding> = takers
             .map(|worker| WorkerStanding {
                 worker: self.view.workers[worker as usize].name.clone(),
                 partitions: u32::try_from(self.members(worker).len()).unwrap_or(u32::MAX),
-                load_ppm: self.load(worker),
+                load_ppm: relative[worker as usize],
             })
             .collect();
         let loads: Vec<u64> = workers.iter().map(|worker| worker.load_ppm).collect();

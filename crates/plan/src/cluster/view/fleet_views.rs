@@ -190,7 +190,8 @@ impl Part {
             return;
         }
         let weight = |it: &u32| {
-            let load_ppm = cluster.partitions[*it as usize].observed_ppm?;
+            let load_ppm =
+                cluster.observed.as_ref()?.comparable_ppm(&cluster.partitions[*it as usize])?;
             Some(u128::from(load_ppm) + u128::from(BASE_LOAD_PPM))
         };
         let weights: Vec<Option<u128>> = self.members.iter().map(weight).collect();
@@ -202,7 +203,7 @@ impl Part {
             partition.observed_ppm = relative.map(|it| u64::try_from(it).unwrap_or(u64::MAX));
         }
         view.observed =
-            Observed::of(&view.partitions, view.first_of_sets, &view.needs, view.resources.len());
+            Observed::of(&view.partitions, view.first_of_sets, &view.needs, &view.resources);
         view.sums = Sums::of(view);
     }
 

@@ -25,7 +25,9 @@ use std::{
     sync::Arc,
 };
 
-use quorate_core::{Key, Name, PartitionId, Resources, Revision, WorkerState};
+use quorate_core::{
+    Key, Name, PartitionId, Resources, Revision, WorkerState, internal::shard_set::SHARDS,
+};
 
 use super::{
     placement::ties::Ties,
@@ -71,8 +73,8 @@ pub struct PartitionSpec {
     pub version: Revision,
     /// The declared resource needs, which are reserved on its worker.
     pub demand: Resources,
-    /// The observed usage, in parts per million of `demand`. `None` if not observed yet, which
-    /// counts as full usage.
+    /// The observed usage, in parts per million of `demand`, or of the unit of its set. `None` if not observed yet, which
+    /// counts as full usage, or as the average of its set.
     pub observed_ppm: Option<u64>,
     /// The current or next owner. `None` if the partition is unowned.
     pub worker: Option<Name>,
@@ -189,7 +191,9 @@ pub struct ClusterView {
     pub(super) resources: Vec<Name>,
     /// Declared demand, by partition.
     pub(super) needs: Vec<Amounts>,
-    /// `None` if nothing was observed: usage then equals `needs`.
+    /// The usage of each partition of a set if nothing was observed.
+    one_shard: Amounts,
+    /// `None` if nothing was observed: the usage of a network's partitions then equals `needs`.
     pub(super) observed: Option<Observed>,
     /// Capacity, by worker. An absent resource is unlimited.
     pub(super) capacity: Vec<Amounts>,
@@ -300,7 +304,8 @@ impl ClusterView {
             false => Amounts::from_iter([(0, 1)]),
         };
         let needs: Vec<Amounts> = partitions.iter().map(need).collect();
-        let observed = Observed::of(&partitions, first_of_sets, &needs, resources.len());
+        let observed = Observed::of(&partitions, first_of_sets, &needs, &resources);
+        let one_shard = shards_resource(&resources).map(|shards| (shards, 1)).into_iter().collect();
         let network_of = networks(&partitions);
         let index = |name: &Name| workers.binary_search_by(|worker| worker.name.cmp(name)).ok();
         let owner = |it: &PartitionSpec| it.worker.as_ref().and_then(index).map(number);
@@ -315,6 +320,7 @@ impl ClusterView {
             of_sets: numbers_of_sets,
             resources,
             needs,
+            one_shard,
             observed,
             network_of,
             ties: Ties::default(),
@@ -417,7 +423,11 @@ impl ClusterView {
         if self.is_removed(partition) {
             return Amounts::NONE;
         }
-        &self.observed.as_ref().map_or(&self.needs, |it| &it.usage)[partition as usize]
+        match &self.observed {
+            Some(observed) => &observed.usage[partition as usize],
+            None if self.is_of_set(partition) => &self.one_shard,
+            None => self.needs(partition),
+        }
     }
 
     /// Returns the network of a partition without connections, if the view has several networks.
@@ -477,6 +487,11 @@ fn networks(partitions: &[PartitionSpec]) -> Vec<u32> {
         numbers.extend(run.iter().map(|_| network));
     }
     if known.len() > 1 { numbers } else { Vec::new() }
+}
+
+/// Returns the number of the resource of which each partition of a set needs one.
+fn shards_resource(resources: &[Name]) -> Option<usize> {
+    resources.iter().position(|name| name.as_str() == SHARDS)
 }
 
 fn resources(partitions: &[PartitionSpec]) -> Vec<Name> {

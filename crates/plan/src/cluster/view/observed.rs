@@ -1,10 +1,13 @@
 //! Turns declared needs and reported loads into the usage that balancing evens out.
+//!
+//! A network's partition uses its needs, times its load. A set's partition uses only shards, since its other needs say where it
+//! fits and not how busy it is. Its load has the set's own unit, so it is scaled until the set's mean is one to two shards.
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
 use quorate_core::Name;
 
-use super::{PartitionSpec, amounts::Amounts};
+use super::{PartitionSpec, amounts::Amounts, shards_resource, sums::SetSums, weights::share};
 
 const PPM: u64 = 1_000_000;
 /// A partition without needs counts as at least this busy, so that idle ones are spread by count and not by noise.
@@ -23,8 +26,35 @@ pub(crate) struct Observed {
     pub(crate) scales: Vec<u64>,
     /// By resource: the mean need of the networks' partitions that declare any.
     typical: Amounts,
-    /// By named set: the load of its partitions that have reported none.
-    pub(super) assumed_ppm: BTreeMap<Name, u64>,
+    /// The resource that the partitions of sets use.
+    shards: Option<usize>,
+    /// By set that has partitions.
+    pub(super) means: BTreeMap<Name, Mean>,
+}
+
+/// The mean of the loads that a set's partitions have reported, in millionths of the set's unit. It has five significant bits, so
+/// that few reports change it. 0 if there is no load.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Mean(u64);
+
+impl Mean {
+    pub(super) fn of(set: &SetSums) -> Self {
+        let mean = set.load_ppm.div_ceil(set.reported.max(1) as u128);
+        let mean = u64::try_from(mean).unwrap_or(u64::MAX);
+        let dropped_bits = (u64::BITS - mean.leading_zeros()).saturating_sub(5);
+        Self((mean >> dropped_bits) << dropped_bits)
+    }
+
+    /// Returns the load that counts as one shard. It changes seldom, because all usage of the set changes with it.
+    pub(super) fn unit(self) -> Option<u64> {
+        self.0.checked_ilog2().map(|bits| 1 << bits)
+    }
+
+    /// Returns a partition's usage in millionths of a shard. Without a report, it is average. In an idle set, all are equal.
+    fn usage_ppm(self, reported: Option<u64>) -> u64 {
+        let load = reported.unwrap_or(self.0);
+        self.unit().map_or(PPM, |unit| share(load.into(), unit.into()))
+    }
 }
 
 impl Observed {
@@ -33,9 +63,10 @@ impl Observed {
         partitions: &[PartitionSpec],
         first_of_sets: u32,
         needs: &[Amounts],
-        resources: usize,
+        names: &[Name],
     ) -> Option<Self> {
         partitions.iter().find(|it| it.observed_ppm.is_some())?;
+        let resources = names.len();
         let mut scales = vec![PPM; resources];
         let mut sums = vec![0; resources];
         let mut users = vec![0_usize; resources];
@@ -54,23 +85,45 @@ impl Observed {
             0 => 1,
             _ => u64::try_from(sum.div_ceil(declaring)).unwrap_or(u64::MAX),
         };
-        let mut common: Vec<usize> = (0..resources).collect();
+        // What only sets need says nothing about the partitions of networks.
+        let shards = shards_resource(names);
+        let is_typical = |at: &usize| users[*at] > 0 || shards.is_none_or(|shards| shards == *at);
+        let mut common: Vec<usize> = (0..resources).filter(is_typical).collect();
         common.sort_by_key(|it| Reverse(users[*it]));
         common.truncate(TYPICAL_RESOURCES_MAX);
         let typical = common.into_iter().map(|it| (it, mean(sums[it]))).collect();
 
+        let mut sets = BTreeMap::<&Name, SetSums>::new();
+        for partition in &partitions[first_of_sets as usize..] {
+            sets.entry(&partition.id.network).or_default().add_report(partition);
+        }
+        let means = sets.into_iter().map(|(name, set)| (name.clone(), Mean::of(&set))).collect();
+
         let usage = vec![Amounts::default(); needs.len()];
-        let mut observed = Self { usage, scales, typical, assumed_ppm: BTreeMap::new() };
+        let mut observed = Self { usage, scales, typical, shards, means };
         partitions.iter().enumerate().for_each(|(at, it)| observed.update(at, it, needs));
         Some(observed)
     }
 
+    /// Returns a partition's reported load in a unit that does not depend on its set's.
+    pub(crate) fn comparable_ppm(&self, partition: &PartitionSpec) -> Option<u64> {
+        let reported = partition.observed_ppm?;
+        let mean = self.means.get(&partition.id.network);
+        Some(mean.map_or(reported, |mean| mean.usage_ppm(Some(reported))))
+    }
+
     /// Recomputes the usage of the partition with the index `at`.
     pub(crate) fn update(&mut self, at: usize, partition: &PartitionSpec, needs: &[Amounts]) {
+        if let Some(mean) = self.means.get(&partition.id.network) {
+            let usage = mean.usage_ppm(partition.observed_ppm);
+            self.usage[at] = self.shards.map(|shards| (shards, usage)).into_iter().collect();
+            return;
+        }
+
         let (needs, ppm) = match partition.observed_ppm {
             Some(ppm) if partition.demand.is_empty() => (&self.typical, ppm.max(IDLE_PPM)),
             Some(ppm) => (&needs[at], ppm),
-            None => (&needs[at], *self.assumed_ppm.get(&partition.id.network).unwrap_or(&PPM)),
+            None => (&needs[at], PPM),
         };
         let usage = needs.iter().map(|(resource, need)| {
             let scaled =

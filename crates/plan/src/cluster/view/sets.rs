@@ -9,7 +9,9 @@ use quorate_core::{
     internal::{policy::NETWORK_VALUE, shard_set::former::in_shards},
 };
 
-use super::{ClusterView, PartitionSpec, amounts::Amounts, from_state::member_label, number};
+use super::{
+    ClusterView, PartitionSpec, amounts::Amounts, from_state::member_label, number, observed::Mean,
+};
 
 impl ClusterView {
     /// Returns whether a partition belongs to a set that is a record.
@@ -103,25 +105,28 @@ impl ClusterView {
         true
     }
 
-    /// Lets each partition of a named set that has no reported load count as its set's average. As a fully loaded one, a new
-    /// partition would push others off its worker.
-    pub(super) fn assume_loads(&mut self) {
-        let (Some(implied), Some(observed)) = (&self.implied, &mut self.observed) else { return };
+    /// Updates the mean load of each set, and the usage that depends on it.
+    pub(super) fn follow_means(&mut self) {
+        let Some(observed) = &mut self.observed else { return };
 
+        // Each with whether the usage of the partitions with a reported load is outdated too.
         let mut outdated = Vec::new();
-        let before = std::mem::take(&mut observed.assumed_ppm);
-        for (name, set) in self.sums.by_set.iter().filter(|(name, _)| implied.is_named(name)) {
-            let mean_ppm = set.rough_mean_ppm();
-            observed.assumed_ppm.extend(mean_ppm.map(|ppm| (name.clone(), ppm)));
-            if set.reported < set.partitions && before.get(name).copied() != mean_ppm {
-                outdated.push(name.clone());
+        for (name, set) in &self.sums.by_set {
+            let mean = Mean::of(set);
+            let before = observed.means.insert(name.clone(), mean).unwrap_or_default();
+            let has_new_unit = before.unit() != mean.unit();
+            if has_new_unit || (before != mean && set.reported < set.partitions) {
+                outdated.push((name.clone(), has_new_unit));
             }
         }
 
-        let is_unreported = |member: &u32| self.partitions[*member as usize].observed_ppm.is_none();
-        let members = outdated.iter().flat_map(|set| self.members_of(set));
-        for partition in members.filter(is_unreported).collect::<Vec<_>>() {
-            self.change(partition, |view| view.observe(partition));
+        for (set, has_new_unit) in outdated {
+            let members: Vec<u32> = self.members_of(&set).collect();
+            for partition in members {
+                if has_new_unit || self.partitions[partition as usize].observed_ppm.is_none() {
+                    self.change(partition, |view| view.observe(partition));
+                }
+            }
         }
     }
 

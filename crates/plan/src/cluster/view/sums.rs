@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::Name;
 
-use super::{ClusterView, holdings::Holdings};
+use super::{ClusterView, PartitionSpec, holdings::Holdings};
 
 /// A partition with more neighbors than this is a hub: its traffic cost is maintained incrementally
 /// instead of recomputed.
@@ -49,15 +49,17 @@ pub(crate) struct SetSums {
     /// How many of them have a reported load.
     pub(crate) reported: usize,
     /// The sum of those loads.
-    load_ppm: u128,
+    pub(super) load_ppm: u128,
+    /// The shards that all of them use.
+    pub(super) usage: u128,
 }
 
 impl SetSums {
-    /// Returns the mean reported load with five significant bits, so that few reports change it.
-    pub(crate) fn rough_mean_ppm(&self) -> Option<u64> {
-        let mean = u64::try_from(self.load_ppm.checked_div(self.reported as u128)?).ok()?;
-        let dropped_bits = (u64::BITS - mean.leading_zeros()).saturating_sub(5);
-        Some((mean >> dropped_bits) << dropped_bits)
+    /// Counts a partition and its reported load.
+    pub(super) fn add_report(&mut self, partition: &PartitionSpec) {
+        self.partitions += 1;
+        self.reported += usize::from(partition.observed_ppm.is_some());
+        self.load_ppm += u128::from(partition.observed_ppm.unwrap_or(0));
     }
 }
 
@@ -87,9 +89,8 @@ impl Sums {
         self.reported += usize::from(spec.observed_ppm.is_some());
         if view.is_of_set(partition) {
             let set = self.by_set.entry(spec.id.network.clone()).or_default();
-            set.partitions += 1;
-            set.reported += usize::from(spec.observed_ppm.is_some());
-            set.load_ppm += u128::from(spec.observed_ppm.unwrap_or(0));
+            set.add_report(spec);
+            set.usage += view.effective_usage(partition).iter().map(|(_, it)| it).sum::<u128>();
         }
 
         if spec.leaving.is_some() {
@@ -113,6 +114,7 @@ impl Sums {
             set.partitions -= 1;
             set.reported -= usize::from(spec.observed_ppm.is_some());
             set.load_ppm -= u128::from(spec.observed_ppm.unwrap_or(0));
+            set.usage -= view.effective_usage(partition).iter().map(|(_, it)| it).sum::<u128>();
         }
 
         self.unplaced.remove(&partition);
@@ -194,7 +196,7 @@ mod tests {
     };
 
     use super::*;
-    use crate::cluster::{PartitionSpec, Traffic, WorkerSpec, placement::usage::Usage};
+    use crate::cluster::{Traffic, WorkerSpec, placement::usage::Usage};
 
     /// Three workers in two zones, and a ring of six partitions that each want one of the zones.
     fn ring() -> ClusterView {

@@ -1,18 +1,20 @@
 //! The effective capacities that loads are measured against.
 //!
 //! If a worker does not limit a resource that others limit, the mean of their capacities is used. A resource that no worker
-//! limits is ignored, unless no resource is limited at all: then each worker counts as having an equal share of the total
-//! usage. Sets and networks have separate workers, so a limit on one kind never makes the other's resources count for nothing.
+//! limits is ignored, unless no resource is limited at all: then each worker counts as having an equal share of the total usage.
+//!
+//! The workers of a set are measured in shards alone, each against its share of the set's usage. So no other set or network
+//! changes their loads, and their other resources change nobody's.
 
 use std::collections::BTreeMap;
 
-use quorate_core::internal::shard_set::SHARDS;
+use quorate_core::registry::component::MEMBER_LABEL;
 
-use super::{ClusterView, UNLIMITED};
+use super::{ClusterView, UNLIMITED, shards_resource};
 
 const PPM: u128 = 1_000_000;
-/// A worker may have very few shards, so its usual weight is counted in thousandths of one.
-const SHARD_PARTS: u128 = 1_000;
+/// A worker may have very few shards, so its share of them is counted in millionths of one.
+const SHARD_PARTS: u128 = 1_000_000;
 
 /// The effective capacities of a view's workers, in units of usage.
 #[derive(Debug, Clone)]
@@ -22,6 +24,8 @@ pub(crate) struct Weights<'a> {
     usual: Vec<u128>,
     /// The resource that the partitions of sets need.
     shards: Option<usize>,
+    /// By worker: its weight for that resource, in [`SHARD_PARTS`].
+    shares: Vec<u128>,
 }
 
 /// The workers that limit one resource.
@@ -35,31 +39,30 @@ impl<'a> Weights<'a> {
     pub(crate) fn of(view: &'a ClusterView) -> Self {
         let takers: Vec<u32> = view.worker_numbers().filter(|it| view.is_active(*it)).collect();
         let limiting = limiting(view, &takers);
-        let shards = view.resources.iter().position(|name| name.as_str() == SHARDS);
+        let shards = shards_resource(&view.resources);
         let networks_have_limits = limiting.keys().any(|resource| Some(*resource) != shards);
 
-        let mut weights = Self { view, usual: Vec::new(), shards };
+        let mut usual = Vec::new();
         for (resource, total) in view.sums.effective_usage.iter().enumerate() {
-            let parts = weights.parts(resource);
-            let usual = match limiting.get(&resource) {
-                Some(it) => it.weight * parts / it.workers,
-                None if networks_have_limits && Some(resource) != shards => UNLIMITED,
-                None => total * parts / (takers.len().max(1) as u128),
+            let weight = match limiting.get(&resource) {
+                Some(it) => it.weight / it.workers,
+                None if networks_have_limits => UNLIMITED,
+                None => total / (takers.len().max(1) as u128),
             };
-            weights.usual.push(usual.max(1));
+            usual.push(weight.max(1));
         }
-        weights
-    }
 
-    /// Returns how many units of a resource's usual weight make one unit of usage.
-    fn parts(&self, resource: usize) -> u128 {
-        if Some(resource) == self.shards { SHARD_PARTS } else { 1 }
+        let shares = shards.map(|shards| shares_of_shards(view, shards)).unwrap_or_default();
+        Self { view, usual, shards, shares }
     }
 
     /// Returns the load that this usage of one resource is for a worker, in parts per million.
     pub(crate) fn load(&self, worker: u32, resource: usize, usage: u128) -> u64 {
+        if Some(resource) == self.shards {
+            return share(usage * SHARD_PARTS, self.shares[worker as usize]);
+        }
         match self.view.capacity(worker, resource) {
-            UNLIMITED => share(usage * self.parts(resource), self.usual[resource]),
+            UNLIMITED => share(usage, self.usual[resource]),
             capacity => share(usage, capacity * scale(self.view, resource)),
         }
     }
@@ -72,11 +75,14 @@ impl<'a> Weights<'a> {
     ) -> u64 {
         let limiting = limiting(self.view, workers);
         let load = |(resource, usage): (usize, u128)| {
+            if Some(resource) == self.shards {
+                let shares = workers.iter().map(|worker| self.shares[*worker as usize]);
+                return share(usage * SHARD_PARTS, shares.sum());
+            }
             let declared = limiting.get(&resource).copied().unwrap_or_default();
             let others =
                 self.usual[resource].saturating_mul(workers.len() as u128 - declared.workers);
-            let parts = self.parts(resource);
-            share(usage * parts, others.saturating_add(declared.weight * parts))
+            share(usage, others.saturating_add(declared.weight))
         };
         usage.map(load).max().unwrap_or(0)
     }
@@ -87,9 +93,47 @@ pub(crate) fn share(part: u128, whole: u128) -> u64 {
     u64::try_from(part.saturating_mul(PPM) / whole.max(1)).unwrap_or(u64::MAX)
 }
 
+/// Divides each set's usage among its active workers, in proportion to their capacities. The other workers divide what belongs
+/// to no set.
+fn shares_of_shards(view: &ClusterView, shards: usize) -> Vec<u128> {
+    let mut by_set = BTreeMap::<Option<&str>, Vec<u32>>::new();
+    for worker in view.worker_numbers() {
+        by_set.entry(set_of(view, worker)).or_default().push(worker);
+    }
+    let sets = view.sums.by_set.iter();
+    let mut totals: BTreeMap<_, _> =
+        sets.map(|(name, set)| (Some(name.as_str()), set.usage)).collect();
+    let of_sets: u128 = totals.values().sum();
+    totals.insert(None, view.sums.effective_usage[shards] - of_sets);
+
+    let mut shares = vec![0; view.workers.len()];
+    for (set, workers) in by_set {
+        let takers = || workers.iter().copied().filter(|worker| view.is_active(*worker));
+        let limit = |worker| Some(view.capacity(worker, shards)).filter(|it| *it != UNLIMITED);
+        let limits: Vec<u128> = takers().filter_map(limit).collect();
+        let usual = limits.iter().sum::<u128>().checked_div(limits.len() as u128).unwrap_or(1);
+        let capacity = |worker| limit(worker).unwrap_or(usual);
+
+        let all: u128 = takers().map(capacity).sum();
+        let total = totals.get(&set).copied().unwrap_or(0) * SHARD_PARTS;
+        for &worker in &workers {
+            shares[worker as usize] = total.saturating_mul(capacity(worker)) / all.max(1);
+        }
+    }
+    shares
+}
+
+/// Returns the set that a worker serves.
+fn set_of(view: &ClusterView, worker: u32) -> Option<&str> {
+    let mut labels = view.workers[worker as usize].labels.keys();
+    labels.find_map(|label| label.strip_prefix(MEMBER_LABEL))
+}
+
+/// Sums the limits of those of `workers` that serve no set.
 fn limiting(view: &ClusterView, workers: &[u32]) -> BTreeMap<usize, Limiting> {
     let mut all = BTreeMap::<_, Limiting>::new();
-    for (resource, capacity) in workers.iter().flat_map(|it| view.capacity[*it as usize].iter()) {
+    let of_networks = workers.iter().filter(|worker| set_of(view, **worker).is_none());
+    for (resource, capacity) in of_networks.flat_map(|it| view.capacity[*it as usize].iter()) {
         let limiting = all.entry(resource).or_default();
         limiting.workers += 1;
         limiting.weight += capacity * scale(view, resource);
