@@ -25,7 +25,7 @@ use crate::{
     record::{Record, Scan},
     runtime::{InRuntime, runtime},
     session::Session,
-    shard_sets::ShardSets,
+    shard_sets::{Labels, ShardSets},
     shards::{Router, ShardOptions, Shards, shard_set},
     singleton::Singleton,
     stateful::{Calls, StatefulShards},
@@ -302,16 +302,37 @@ impl Client {
         py: Python<'_>,
         partitions: Vec<String>,
         worker: Option<&str>,
-        pin: bool,
+        alone: bool,
     ) -> PyResult<Py<PyAny>> {
-        let (client, ids) = (self.client.checked()?, partition_ids(&partitions)?);
+        let ids = partition_ids(&partitions)?;
         let worker = worker.map(name).transpose()?;
-        let call = if pin {
-            client.pin_partitions(&ids, worker.as_ref())
-        } else {
-            client.unpin_partitions(&ids)
-        };
+        let mut call = self.client.checked()?.pin_partitions(&ids, worker.as_ref());
+        if alone {
+            call = call.alone();
+        }
         self.face.run(py, async move { Ok(call.await?.value) })
+    }
+
+    fn unpin(&self, py: Python<'_>, partitions: Vec<String>) -> PyResult<Py<PyAny>> {
+        let call = self.client.checked()?.unpin_partitions(&partition_ids(&partitions)?);
+        self.face.run(py, async move { Ok(call.await?.value) })
+    }
+
+    fn drain_workers(&self, py: Python<'_>, labels: Labels, force: bool) -> PyResult<Py<PyAny>> {
+        let mut call = self.client.checked()?.drain_workers(labels);
+        if force {
+            call = call.force();
+        }
+        self.face.run(py, async move {
+            Ok(call.await?.value.workers.into_iter().map(String::from).collect::<Vec<_>>())
+        })
+    }
+
+    fn undrain_workers(&self, py: Python<'_>, labels: Labels) -> PyResult<Py<PyAny>> {
+        let call = self.client.checked()?.undrain_workers(labels);
+        self.face.run(py, async move {
+            Ok(call.await?.value.workers.into_iter().map(String::from).collect::<Vec<_>>())
+        })
     }
 
     fn resume(&self, py: Python<'_>, partitions: Vec<String>) -> PyResult<Py<PyAny>> {

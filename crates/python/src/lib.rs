@@ -55,7 +55,7 @@ mod _native {
         record::{Change, Record, Scan},
         session::Session,
         shard_sets::ShardSets,
-        shards::{Router, Shard, Shards, WarmUp},
+        shards::{Peer, Router, Shard, Shards, WarmUp},
         singleton::{Run, Singleton},
         standby::Standby,
         stateful::{CallQueue, StateCall, StatefulShards},

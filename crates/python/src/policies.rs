@@ -9,7 +9,8 @@ use quorate_core::PartitionId;
 pub(crate) struct Hold {
     /// The partition, such as `carts/7`.
     partition: String,
-    /// `affinity`, `restart_grace`, `warm_up`, `crash_loop`, `mass_loss`, `pin` or `release_deadline`.
+    /// `affinity`, `restart_grace`, `warm_up`, `crash_loop`, `mass_loss`, `pin`, `release_deadline`, `pool`, `worker`,
+    /// `revoked` or `needs`.
     policy: String,
     /// The worker that the partition waits for or belongs to.
     worker: Option<String>,

@@ -1,12 +1,16 @@
 //! The calls that manage shard sets. Sets cross to Python as JSON, with the fields of the class `quorate.ShardSet`.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use pyo3::prelude::*;
 use quorate_client::registry::shard_sets::{ChangedShards, ShardSetOptions, ShardSetSummary};
 use serde_json::{Value, json};
 
 use crate::{client::seconds, face::CallAdapter, runtime::InRuntime, text::name};
+
+/// Amounts under the stored names of their resources.
+pub(crate) type Amounts = BTreeMap<String, u64>;
+pub(crate) type Labels = BTreeMap<String, String>;
 
 /// The calls of shard sets.
 #[pyclass(frozen, module = "quorate")]
@@ -23,6 +27,11 @@ struct Options {
     warm_up: Option<f64>,
     release_deadline: Option<f64>,
     standbys: Option<u32>,
+    needs: Amounts,
+    requires: Labels,
+    /// An empty name drops the pool.
+    pool: Option<String>,
+    tenant: Option<String>,
 }
 
 #[pymethods]
@@ -43,8 +52,22 @@ impl ShardSets {
         self.face.run(py, async move { Ok(fields(&call.await?.value.set).to_string()) })
     }
 
-    fn add(&self, py: Python<'_>, set: &str, names: Vec<String>) -> PyResult<Py<PyAny>> {
-        let call = self.client.checked()?.add_shards(&name(set)?, names);
+    /// `own` replaces the needs and labels with which these shards override their set's.
+    fn add(
+        &self,
+        py: Python<'_>,
+        set: &str,
+        names: Vec<String>,
+        own: Option<(Amounts, Labels)>,
+    ) -> PyResult<Py<PyAny>> {
+        let mut call = self.client.checked()?.add_shards(&name(set)?, names);
+        if let Some((needs, requires)) = own {
+            call = if needs.is_empty() && requires.is_empty() {
+                call.reset_needs()
+            } else {
+                call.needs(needs).requires(requires)
+            };
+        }
         self.face.run(py, async move { Ok(changes(call.await?.value)) })
     }
 
@@ -89,6 +112,16 @@ impl ShardSets {
         self.face.run(py, async move { Ok(fields(&call.await?.value.set).to_string()) })
     }
 
+    fn connect(&self, py: Python<'_>, sender: &str, receiver: &str) -> PyResult<Py<PyAny>> {
+        let call = self.client.checked()?.connect_shards(sender, receiver);
+        self.face.run(py, async move { Ok(call.await?.value) })
+    }
+
+    fn disconnect(&self, py: Python<'_>, sender: &str, receiver: &str) -> PyResult<Py<PyAny>> {
+        let call = self.client.checked()?.disconnect_shards(sender, receiver);
+        self.face.run(py, async move { Ok(call.await?.value) })
+    }
+
     fn check_resize(&self, py: Python<'_>, set: &str, count: u32) -> PyResult<Py<PyAny>> {
         let call = self.client.checked()?.resize_shard_set(&name(set)?, count).dry_run();
         self.face.run(py, async move { Ok(call.await?.value.changed) })
@@ -110,6 +143,16 @@ impl Options {
         options.warm_up_ms = self.warm_up.map(millis).transpose()?;
         options.release_deadline_ms = self.release_deadline.map(millis).transpose()?;
         options.standbys = self.standbys;
+
+        for (resource, amount) in self.needs {
+            options.needs.insert(name(&resource)?, amount);
+        }
+        options.requires = self.requires;
+        match self.pool.as_deref() {
+            Some("") => options.drops_pool = true,
+            pool => options.pool = pool.map(name).transpose()?,
+        }
+        options.tenant = self.tenant.as_deref().map(name).transpose()?;
         Ok(options)
     }
 }
@@ -120,8 +163,8 @@ fn millis(time: f64) -> PyResult<u64> {
 }
 
 /// Returns the fields of `quorate.ChangedShards`.
-fn changes(changed: ChangedShards) -> (Vec<String>, Vec<String>, u32) {
-    (changed.added, changed.removed, changed.count)
+fn changes(changed: ChangedShards) -> (Vec<String>, Vec<String>, u32, Vec<String>) {
+    (changed.added, changed.removed, changed.count, changed.updated)
 }
 
 fn fields(set: &ShardSetSummary) -> Value {
@@ -135,6 +178,11 @@ fn fields(set: &ShardSetSummary) -> Value {
         "warm_up": in_seconds(set.options.warm_up_ms),
         "release_deadline": in_seconds(set.options.release_deadline_ms),
         "standbys": set.options.standbys.unwrap_or(0),
+        "needs": set.options.needs,
+        "requires": set.options.requires,
+        "pool": set.options.pool,
+        "tenant": set.options.tenant,
+        "sends_to": set.sends_to,
         "workers": set.workers,
         "serving": set.serving,
         "loading": set.loading,

@@ -1,6 +1,10 @@
 //! Shards and routers: thin wrappers of those of the crate `quorate`.
 
-use std::{collections::VecDeque, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+    time::Duration,
+};
 
 use futures::future::join_all;
 use parking_lot::Mutex;
@@ -24,6 +28,7 @@ use crate::{
     face::{CallAdapter, wait},
     record::Record,
     runtime::InRuntime,
+    shard_sets::{Amounts, Labels},
     state::State,
     text::Text,
     transaction::Transaction,
@@ -74,6 +79,36 @@ pub(crate) struct Shard {
     shard: InRuntime<(quorate::Shard, Mutex<Option<ShardGuard>>)>,
 }
 
+/// The owner of a shard in one epoch. See `Router.peer`.
+#[pyclass(frozen, eq, module = "quorate")]
+#[derive(PartialEq)]
+pub(crate) struct Peer(quorate::Peer);
+
+#[pymethods]
+impl Peer {
+    /// The shard, such as `totals/3`.
+    #[getter]
+    fn partition(&self) -> String {
+        self.0.partition().to_string()
+    }
+
+    /// The address that the owner has registered.
+    #[getter]
+    fn address(&self) -> &str {
+        self.0.address()
+    }
+
+    /// The owner's fencing token.
+    #[getter]
+    fn token(&self) -> i64 {
+        self.0.epoch().token()
+    }
+
+    fn __repr__(&self) -> String {
+        format!("Peer({} at {}, token {})", self.partition(), self.address(), self.token())
+    }
+}
+
 /// A shard that is about to move here.
 #[pyclass(frozen, module = "quorate")]
 pub(crate) struct WarmUp {
@@ -118,10 +153,36 @@ pub(crate) struct ShardOptions {
     pub(crate) has_task: bool,
     resizable: bool,
     pub(crate) standbys: Option<u32>,
+    labels: Labels,
+    amounts: Amounts,
+    units: BTreeMap<String, Vec<String>>,
+    needs: Amounts,
+    requires: Labels,
+    pool: Option<String>,
+    tenant: Option<String>,
 }
 
 impl ShardOptions {
-    pub(crate) fn apply(self, set: ShardSet) -> PyResult<ShardSet> {
+    pub(crate) fn apply(self, mut set: ShardSet) -> PyResult<ShardSet> {
+        for (name, value) in self.labels {
+            set = set.label(name, value);
+        }
+        for (resource, amount) in self.amounts {
+            set = set.resource(resource, amount);
+        }
+        for (resource, units) in self.units {
+            set = set.units(resource, units);
+        }
+
+        for (resource, amount) in self.needs {
+            set = set.needs(resource, amount);
+        }
+        for (name, value) in self.requires {
+            set = set.requires(name, value);
+        }
+        let set = self.pool.into_iter().fold(set, ShardSet::pool);
+        let set = self.tenant.into_iter().fold(set, ShardSet::tenant);
+
         let duration = |value: Option<f64>| value.map(seconds).transpose();
         let set = set.handoff_timeout(seconds(self.handoff_timeout)?);
         let set =
@@ -218,6 +279,16 @@ impl Shard {
         self.shard.0.lineage()
     }
 
+    #[getter]
+    fn units(&self) -> BTreeMap<&str, &Vec<String>> {
+        self.shard
+            .0
+            .all_units()
+            .iter()
+            .map(|(resource, names)| (resource.as_str(), names))
+            .collect()
+    }
+
     fn contains(&self, key: Text) -> bool {
         self.shard.0.contains(key.0)
     }
@@ -273,6 +344,14 @@ impl Shard {
         self.shard.checked().map(|(shard, _)| shard.report_load(load))
     }
 
+    fn report_up(&self, peer: &Peer) -> PyResult<()> {
+        self.shard.checked().map(|(shard, _)| shard.report_up(&peer.0))
+    }
+
+    fn report_broken(&self, peer: &Peer, error: &str) -> PyResult<()> {
+        self.shard.checked().map(|(shard, _)| shard.report_broken(&peer.0, error))
+    }
+
     fn release(&self) {
         if let Ok((_, guard)) = self.shard.checked() {
             guard.lock().take();
@@ -295,6 +374,15 @@ impl Router {
 
     fn try_route(&self, key: Text) -> PyResult<Option<Routed>> {
         Ok(self.router.checked()?.try_route(key.0).map(|route| routed(route, self.face)))
+    }
+
+    fn try_peer(&self, key: Text) -> PyResult<Option<Peer>> {
+        Ok(self.router.checked()?.try_peer(key.0).map(Peer))
+    }
+
+    fn peer(&self, py: Python<'_>, key: Text) -> PyResult<Py<PyAny>> {
+        let router = self.router.checked()?.clone();
+        self.face.run(py, async move { Ok(Peer(router.peer(key.0).await?)) })
     }
 
     fn guard(&self, id: NumberOrName) -> PyResult<Option<Shard>> {

@@ -206,6 +206,7 @@ impl Row for Route {
             "state": self.state.as_str(),
             "owner": self.owner,
             "epoch": self.epoch,
+            "units": self.units,
             "standbys": standbys.collect::<Value>(),
             "moving_to": self.moving_to,
             "error": self.error,

@@ -191,7 +191,7 @@ fn read((name, value): (&str, &str)) -> Result<(Name, u64), String> {
 }
 
 /// Parses amounts and lists of units: `memory=64GiB,gpu=[0,1]`.
-fn capacity(text: &str) -> Result<PoolChange, String> {
+pub(super) fn capacity(text: &str) -> Result<PoolChange, String> {
     let mut change = PoolChange::default();
     for (resource, (name, value)) in assignments(text)? {
         let Some(list) = value.strip_prefix('[') else {

@@ -3,9 +3,9 @@
 use std::{ffi::OsString, time::Duration};
 
 use clap::Args;
-use quorate_core::{Name, Resources};
+use quorate_core::{Name, PoolChange};
 
-use super::{node::Logging, values};
+use super::{node::Logging, pool, values};
 
 /// Runs a program that owns partitions.
 #[derive(Debug, Args)]
@@ -26,12 +26,16 @@ pub(crate) struct Sidecar {
     /// Also send the owners of all partitions, for routing
     #[arg(long)]
     pub(crate) map: bool,
+    /// Also send the owners of these other sets, such as those that the program sends to
+    #[arg(long, value_name = "SET,...", value_delimiter = ',', value_parser = values::name)]
+    pub(crate) map_of: Vec<Name>,
     /// Own nothing, and only send the owners
     #[arg(long, conflicts_with_all = ["name", "capacity", "labels", "warm_up", "restart_grace", "standbys"])]
     pub(crate) follow: bool,
-    /// Capacity, such as shards=100, or for a network cpu=4,memory=8GiB [default: unlimited]
-    #[arg(long, value_name = "RESOURCE=AMOUNT,...", value_parser = values::resources)]
-    pub(crate) capacity: Option<Resources>,
+    /// Resources of the worker, as amounts or lists of units, such as `shards=100,memory=8GiB,gpu=[0,1]`. A shard with needs
+    /// fits only a worker that declares them; anything else that is left out is unlimited
+    #[arg(long, value_name = "RESOURCE=AMOUNT,...", value_parser = pool::capacity)]
+    pub(crate) capacity: Option<PoolChange>,
     /// Labels of the worker, such as zone=a
     #[arg(long, value_name = "NAME=VALUE,...", value_delimiter = ',', value_parser = values::label)]
     pub(crate) labels: Vec<(String, String)>,
@@ -87,12 +91,14 @@ to standard error. It must flush each reply. By the "type" of the line:
              if it has "standby", keep following the "owner", and repeat that field in replies
   cancelled  discard what you prepared
   gained     serve the partition, and fence writes to other systems with its "token"
+             if it has "units", such as {"gpu":["0"]}, use only those
   leaving    finish and save, then reply {"type":"released","partition":"carts/7","token":74}
+             if it has "deadline_ms", its resources are revoked: you get lost at that time
   lost       stop immediately, then reply as to leaving
   overdue    the save takes too long: reply to its leaving now, with failed
   suspended  stop acting immediately, keep your state, and reply {"type":"suspended"}
   resumed    continue with the partitions that you have not lost
-  map        route by these "owners" (--map, --follow)
+  map        route by these "owners" of the "set" (--map, --map-of, --follow)
   dial       connect to the worker "to" at "address", keep trying, and report it with link
   hang_up    stop dialing the worker "to"
   result     the response to your get or transaction with this "id"
@@ -109,7 +115,8 @@ its state through outages of the cluster. It may also send:
   {"type":"failed","partition":"carts/7","token":74,"error":"disk full"}
   {"type":"unready","partition":"carts/7","standby":"0.90"}
   {"type":"unready","partition":"carts/7","token":74,"worker":"carts.b"}
-  {"type":"load","partition":"carts/7","load":0.8}
+  {"type":"load","partition":"carts/7","load":120}
+  {"type":"peer","partition":"totals/3","token":81,"up":false,"error":"connection refused"}
   {"type":"link","to":"w2","token":81,"up":false,"error":"connection refused"}
   {"type":"get","id":1,"partition":"carts/7","token":74,"key":"k"}
   {"type":"transaction","id":2,"partition":"carts/7","token":74,"success":[...]}
@@ -124,4 +131,5 @@ Examples:
   quorate sidecar carts --shards 64 --map -- node carts.mjs
   quorate sidecar carts --shards 64 --follow -- node gateway.mjs
   quorate sidecar ingest --named -- node tenants.mjs
+  quorate sidecar ingest --capacity 'gpu=[0,1]' --labels host=m7 --map-of totals -- ./ingest
   quorate sidecar orders --name w1 --labels zone=a -- ./worker"#;

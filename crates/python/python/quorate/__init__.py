@@ -7,7 +7,7 @@
 import importlib.metadata
 import pkgutil
 
-from quorate._native import AppliedNetwork, Change, Condition, Hold, Leader, Message, Record, Step, TransactionResult
+from quorate._native import AppliedNetwork, Change, Condition, Hold, Leader, Message, Peer, Record, Step, TransactionResult
 from quorate.builtin_components import builtin
 from quorate.client import Client
 from quorate.components import Send, process, source
@@ -62,6 +62,7 @@ __all__ = [
     "Network",
     "NotFound",
     "OutcomeUnknown",
+    "Peer",
     "Pool",
     "QuorateError",
     "Record",

@@ -18,7 +18,7 @@ from quorate.grants import Grant
 from quorate.network import Network
 from quorate.pool_values import Allocation, Amount, Capacity, Pool, Tenant, amounts, change
 from quorate.sessions import Leadership, Lock, Session, _SpareSession, _Turn
-from quorate.shard_sets import ChangedShards, ShardSet, name_list
+from quorate.shard_sets import ChangedShards, ShardSet, name_list, need_options, worker_options
 from quorate.sharding import Router, Shards
 from quorate.singletons import Singleton, SingletonContext
 from quorate.tables import LiveTable, RouteTable
@@ -293,7 +293,7 @@ class Client:
         await self.native.pool(name).change(change(capacity or {}, tenants or {}, remove_tenants, **times), False)
 
     async def delete_pool(self, name: str) -> None:
-        """Deletes a pool that has no allocations, and that no network names."""
+        """Deletes a pool that has no allocations, and that no network or shard set names."""
         await self.native.pool(name).delete()
 
     async def pools(self) -> list[Pool]:
@@ -327,6 +327,12 @@ class Client:
         warm_up: float | None = None,
         release_deadline: float | None = None,
         resizable: bool = False,
+        labels: Mapping[str, str] | None = None,
+        resources: Capacity | None = None,
+        needs: Mapping[str, Amount] | None = None,
+        requires: Mapping[str, str] | None = None,
+        pool: str | None = None,
+        tenant: str | None = None,
     ) -> Shards:
         """Within the `with`, owns a share of a set of `count` shards, 1 to 100,000. The first copy creates it.
 
@@ -340,12 +346,15 @@ class Client:
         waits for `Shards.warm_ups`, and after how long a copy that does not release is evicted.
 
         `resizable` declares that this copy follows a `resize`: it stores state by key or by `Shard.lineage`, never by number.
+
+        `labels` and `resources` describe this copy. A resource has an amount, or a list of units that `Shard.units` then names:
+        `{"memory": "64GiB", "gpu": [0, 1]}`. `needs`, `requires`, `pool` and `tenant` are options of the whole set, as in
+        `update_shard_set`.
         """
         copy = {"identity": identity, "capacity": capacity, "zone": zone, "resizable": resizable}
         policies = {"restart_grace": restart_grace, "warm_up": warm_up, "release_deadline": release_deadline}
-        return Shards(
-            self.native, name, count, address, ttl, handoff_timeout, force_stop_after=force_stop_after, **copy, **policies
-        )
+        options = {**copy, **policies, **worker_options(labels, resources), **need_options(needs, requires, pool, tenant)}
+        return Shards(self.native, name, count, address, ttl, handoff_timeout, force_stop_after=force_stop_after, **options)
 
     def named_shards(
         self,
@@ -361,6 +370,12 @@ class Client:
         restart_grace: float | None = None,
         warm_up: float | None = None,
         release_deadline: float | None = None,
+        labels: Mapping[str, str] | None = None,
+        resources: Capacity | None = None,
+        needs: Mapping[str, Amount] | None = None,
+        requires: Mapping[str, str] | None = None,
+        pool: str | None = None,
+        tenant: str | None = None,
     ) -> Shards:
         """Like `shards`, for a set whose shards are added and removed by name. The first copy creates it, without shards.
 
@@ -374,9 +389,8 @@ class Client:
         """
         copy = {"identity": identity, "capacity": capacity, "zone": zone}
         policies = {"restart_grace": restart_grace, "warm_up": warm_up, "release_deadline": release_deadline}
-        return Shards(
-            self.native, name, None, address, ttl, handoff_timeout, force_stop_after=force_stop_after, **copy, **policies
-        )
+        options = {**copy, **policies, **worker_options(labels, resources), **need_options(needs, requires, pool, tenant)}
+        return Shards(self.native, name, None, address, ttl, handoff_timeout, force_stop_after=force_stop_after, **options)
 
     async def create_shard_set(
         self,
@@ -387,6 +401,10 @@ class Client:
         warm_up: float | None = None,
         release_deadline: float | None = None,
         standbys: int | None = None,
+        needs: Mapping[str, Amount] | None = None,
+        requires: Mapping[str, str] | None = None,
+        pool: str | None = None,
+        tenant: str | None = None,
     ) -> ShardSet:
         """Creates a set of `count` shards, 1 to 100,000, unless it exists. The options are those of `update_shard_set`.
 
@@ -396,7 +414,8 @@ class Client:
         8
         """
         times = {"restart_grace": restart_grace, "warm_up": warm_up, "release_deadline": release_deadline}
-        return ShardSet(**json.loads(await self.native.shard_sets().create(name, count, {**times, "standbys": standbys})))
+        options = {**times, "standbys": standbys, **need_options(needs, requires, pool, tenant)}
+        return ShardSet(**json.loads(await self.native.shard_sets().create(name, count, options)))
 
     async def create_named_shard_set(
         self,
@@ -406,17 +425,33 @@ class Client:
         warm_up: float | None = None,
         release_deadline: float | None = None,
         standbys: int | None = None,
+        needs: Mapping[str, Amount] | None = None,
+        requires: Mapping[str, str] | None = None,
+        pool: str | None = None,
+        tenant: str | None = None,
     ) -> ShardSet:
         """Like `create_shard_set`, for a named set. It has no shards at first."""
         times = {"restart_grace": restart_grace, "warm_up": warm_up, "release_deadline": release_deadline}
-        return ShardSet(**json.loads(await self.native.shard_sets().create(name, None, {**times, "standbys": standbys})))
+        options = {**times, "standbys": standbys, **need_options(needs, requires, pool, tenant)}
+        return ShardSet(**json.loads(await self.native.shard_sets().create(name, None, options)))
 
-    async def add_shards(self, name: str, names: Iterable[str]) -> ChangedShards:
+    async def add_shards(
+        self,
+        name: str,
+        names: Iterable[str],
+        *,
+        needs: Mapping[str, Amount] | None = None,
+        requires: Mapping[str, str] | None = None,
+    ) -> ChangedShards:
         """Adds shards to a named set, and skips those that it has.
+
+        `needs` and `requires` override those of the set, key by key. If either is given, even as `{}`, they also replace the
+        overrides of the names that the set has already.
 
         A name is text of 1 to 255 bytes without control characters. Any other raises `Rejected`, and nothing changes.
         """
-        return ChangedShards(*await self.native.shard_sets().add(name, name_list(names)))
+        own = None if needs is None and requires is None else (amounts(needs or {}), dict(requires or {}))
+        return ChangedShards(*await self.native.shard_sets().add(name, name_list(names), own))
 
     async def remove_shards(self, name: str, names: Iterable[str]) -> ChangedShards:
         """Removes shards from a named set, and skips those that it lacks. Their owners may still be saving them afterwards."""
@@ -447,13 +482,23 @@ class Client:
         warm_up: float | None = None,
         release_deadline: float | None = None,
         standbys: int | None = None,
+        needs: Mapping[str, Amount] | None = None,
+        requires: Mapping[str, str] | None = None,
+        pool: str | None = None,
+        tenant: str | None = None,
     ) -> ShardSet:
         """Changes the given options of a shard set; 0 turns one off. The durations are in seconds, as in `shards`.
 
         `standbys` is the number of other workers that follow the owner of each shard.
+
+        A shard is assigned only together with what it `needs`, such as `{"licence": 1, "gpu": 1}`, and only to a worker with
+        the labels that it `requires`. A resource that the `pool` has is granted there, to its `tenant` if it has tenants.
+        Any other comes from the worker's `resources`. Both mappings change key by key: 0 removes a need, and "" removes a
+        label or the pool. Owners release the shards whose needs have changed, and the shards are assigned again.
         """
         times = {"restart_grace": restart_grace, "warm_up": warm_up, "release_deadline": release_deadline}
-        return ShardSet(**json.loads(await self.native.shard_sets().update(name, {**times, "standbys": standbys})))
+        options = {**times, "standbys": standbys, **need_options(needs, requires, pool, tenant)}
+        return ShardSet(**json.loads(await self.native.shard_sets().update(name, options)))
 
     async def resize(self, name: str, count: int, *, dry_run: bool = False) -> None:
         """Grows a running shard set to a multiple of its count, and waits until all shards are served. It cannot be undone.
@@ -472,6 +517,32 @@ class Client:
         """
         await self.native.shard_sets().delete(name, force)
 
+    async def connect_shards(self, sender: str, receiver: str) -> bool:
+        """Declares that `sender` sends to `receiver`, and returns whether that is new. Each is a set, or a shard: `"totals/3"`.
+
+        Workers then report on the connection with `Shard.report_up` and `Shard.report_broken`, and `paths` shows its state.
+        """
+        is_new: bool = await self.native.shard_sets().connect(sender, receiver)
+        return is_new
+
+    async def disconnect_shards(self, sender: str, receiver: str) -> bool:
+        """Undoes `connect_shards` with the same arguments, and returns whether they were connected."""
+        was_connected: bool = await self.native.shard_sets().disconnect(sender, receiver)
+        return was_connected
+
+    async def drain_workers(self, labels: Mapping[str, str], *, force: bool = False) -> list[str]:
+        """Drains the running workers that have all these labels, such as `{"host": "m7"}`, and returns their names.
+
+        Each keeps serving a partition until another worker has room for it. With `force`, they release them all.
+        """
+        drained: list[str] = await self.native.drain_workers(dict(labels), force)
+        return drained
+
+    async def undrain_workers(self, labels: Mapping[str, str]) -> list[str]:
+        """Ends the drain of the running workers that have all these labels, and returns their names."""
+        undrained: list[str] = await self.native.undrain_workers(dict(labels))
+        return undrained
+
     async def cordon(self, worker: str, *, force: bool = False) -> None:
         """Drains a worker now and whenever it registers. It need not exist.
 
@@ -483,13 +554,16 @@ class Client:
         """Ends a cordon and its drain."""
         await self.native.cordon(worker, False, False)
 
-    async def pin(self, *partitions: str, worker: str | None = None) -> None:
-        """Keeps partitions, such as `"carts/7"`, on `worker` or else on their owners. They still fail over."""
-        await self.native.pin(list(partitions), worker, True)
+    async def pin(self, *partitions: str, worker: str | None = None, alone: bool = False) -> None:
+        """Keeps partitions, such as `"carts/7"`, on `worker` or else on their owners. They still fail over.
+
+        With `alone`, one partition gets the worker to itself, and the worker's other partitions move away.
+        """
+        await self.native.pin(list(partitions), worker, alone)
 
     async def unpin(self, *partitions: str) -> None:
         """Lets the balancer move partitions again."""
-        await self.native.pin(list(partitions), None, False)
+        await self.native.unpin(list(partitions))
 
     async def resume(self, *partitions: str) -> None:
         """Ends the restart grace, probation or warm-up of partitions now."""
@@ -509,7 +583,7 @@ class Client:
         return [views.Grant._read(it) for it in json.loads(await self.native.views().grants(pool, at_revision))]
 
     async def paths(self, network: str | None = None, *, at_revision: int = 0) -> list[views.Path]:
-        """The connections of a network with both ends: now, or at a revision in the history."""
+        """The connections of a network or shard set with both ends: now, or at a revision in the history."""
         return [views.Path._read(it) for it in json.loads(await self.native.views().paths(network, at_revision))]
 
     async def follow_routes(self, network: str | None = None) -> RouteTable:

@@ -40,8 +40,8 @@ class Network:
 
         `ownership` has the keys of that section of a network file, such as `{"restart_grace_ms": 30_000}`.
 
-        With a `pool` and a `tenant`, the `needs` of its processes are allocated there. With `wait_for_grant`, they run only
-        while that is granted.
+        With a `pool`, the `needs` of its processes that the pool has are allocated there, to the `tenant` if it has tenants.
+        The processes run only while that is granted. `wait_for_grant` is accepted, and makes no difference at feature level 13.
         """
         self._ownership = dict(ownership or {})
         self.name = name

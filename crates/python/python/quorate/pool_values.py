@@ -58,18 +58,24 @@ def amounts(given: Mapping[str, Amount]) -> dict[str, int]:
     return dict(read_amount(resource, str(amount)) for resource, amount in given.items())
 
 
+def amounts_and_units(capacity: Capacity) -> tuple[dict[str, int], dict[str, list[str]]]:
+    """Separates the resources that have an amount from those that list their units."""
+    counts = {resource: it for resource, it in capacity.items() if isinstance(it, (int, float, str))}
+    units = {resource: list(map(str, it)) for resource, it in capacity.items() if not isinstance(it, (int, float, str))}
+    return amounts(counts), units
+
+
 def change(capacity: Capacity, tenants: Mapping[str, Tenant], removed: Iterable[str], **seconds: float | None) -> str:
     """Returns the JSON of a change of a pool."""
     if negative := [name for name, it in seconds.items() if it is not None and it < 0]:
         raise ValueError(f"{negative[0]} must not be negative")
     if not isinstance(tenants, Mapping):
         raise TypeError('tenants must map names to settings, such as {"train": {}}')
-    counts = {resource: it for resource, it in capacity.items() if isinstance(it, (int, float, str))}
-    units = {resource: list(map(str, it)) for resource, it in capacity.items() if not isinstance(it, (int, float, str))}
+    counts, units = amounts_and_units(capacity)
     times = {f"{name}_ms": round(it * 1000) for name, it in seconds.items() if it is not None}
     changed = {name: _tenant(it) for name, it in tenants.items()}
     gone = [removed] if isinstance(removed, str) else list(removed)
-    return json.dumps({"capacity": amounts(counts), "units": units, "tenants": changed, "removed_tenants": gone, **times})
+    return json.dumps({"capacity": counts, "units": units, "tenants": changed, "removed_tenants": gone, **times})
 
 
 def _tenant(tenant: Tenant) -> dict[str, object]:

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from typing import Any, Literal, Self
 
 from quorate import _native, _termination
-from quorate._native import Condition, Record, Step, TransactionResult
+from quorate._native import Condition, Peer, Record, Step, TransactionResult
 from quorate._tasks import Task, check_job
 from quorate.errors import Rejected
 
@@ -16,6 +16,10 @@ Text = str | bytes
 
 # The local routes that the present request or task has entered, as lists that are emptied when a route ends.
 _held: ContextVar[tuple[list[_native.Shard], ...]] = ContextVar("held", default=())
+
+
+def _error_text(error: object) -> str:
+    return repr(error) if isinstance(error, BaseException) else str(error)
 
 
 class Shard:
@@ -77,6 +81,14 @@ class Shard:
         """
         return self._native.lineage
 
+    @property
+    def units(self) -> dict[str, list[str]]:
+        """The named units that it may use, from its pool and from this worker, such as `{"gpu": ["0"]}`.
+
+        They do not change within an epoch. Stop using them when the shard is saved or lost, since another may get them then.
+        """
+        return self._native.units
+
     def contains(self, key: Text) -> bool:
         """Whether a key is in this shard."""
         return self._native.contains(key)
@@ -100,7 +112,7 @@ class Shard:
 
     def give_back(self, error: object) -> None:
         """Hands the shard off because this copy cannot serve it. The registry shows `error`, and another copy is preferred."""
-        self._native.give_back(repr(error) if isinstance(error, BaseException) else str(error))
+        self._native.give_back(_error_text(error))
 
     async def get(self, key: Text) -> Record | None:
         """Reads an entry, without a quorum if possible. It is linearizable if the key is only written through this shard."""
@@ -132,8 +144,19 @@ class Shard:
         return done
 
     def report_load(self, load: float) -> None:
-        """Tells the balancer how busy the shard is, from 0 to 1. Without reports, all shards count as equal."""
+        """Tells the balancer how busy the shard is, in any unit that the whole set uses, such as requests per second.
+
+        Without reports, all shards count as equal.
+        """
         self._native.report_load(load)
+
+    def report_up(self, peer: Peer) -> None:
+        """Reports that this worker can reach a peer from `Router.peer`. It does not wait, and only a change costs a write."""
+        self._native.report_up(peer)
+
+    def report_broken(self, peer: Peer, error: object) -> None:
+        """Reports that this worker cannot reach a peer. The connection is broken until `report_up`, so keep trying."""
+        self._native.report_broken(peer, _error_text(error))
 
 
 @dataclass(frozen=True)
@@ -271,6 +294,15 @@ class Router:
     def guard(self, number: int | str) -> Route:
         """Like `route` for a shard's number or name, but it waits only for a save: `shard` is None unless it is served here."""
         return Route(self._native, number, is_guard=True)
+
+    async def peer(self, key: Text) -> Peer:
+        """The owner of a key's shard, which may be this process. It waits and raises like `route`.
+
+        Send to its `address`, then call `Shard.report_up` or `Shard.report_broken`. Ask again for each attempt, since the shard
+        can move.
+        """
+        found: Peer = self._native.try_peer(key) or await self._native.peer(key)
+        return found
 
     async def wait_for_move(self, key: Text, address: str, timeout: float) -> bool:
         """Waits up to `timeout` seconds until the key is no longer routed to `address`, and returns whether that happened.

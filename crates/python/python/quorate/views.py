@@ -40,6 +40,7 @@ class Route:
     state: Literal["unowned", "loading", "serving", "releasing", "failed"]
     owner: Endpoint | None
     epoch: tuple[int, int] | None
+    units: dict[str, list[str]]
     standbys: list[Standby]
     moving_to: str | None
     error: str
@@ -88,12 +89,15 @@ class Grant:
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class Path:
-    """A connection between two partitions. It is pending while one of them has no owner."""
+    """A connection between two partitions. It is pending while one of them has no owner.
+
+    A connection between shard sets is `unknown` until its sender has reported on it.
+    """
 
     connection: str
     sender: Endpoint | None
     receiver: Endpoint | None
-    state: Literal["pending", "connecting", "up", "broken", "failed"]
+    state: Literal["pending", "unknown", "connecting", "up", "broken", "failed"]
     since_ms: int | None
     error: str
 

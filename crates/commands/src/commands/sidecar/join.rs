@@ -57,11 +57,6 @@ pub(super) async fn mode(
     if *found == Definition::Missing && !creates_it {
         log::warn!(%name, "the set or network does not exist yet; waiting for it");
     }
-    if *found == Definition::Network
-        && client.get_definition(name).await.is_ok_and(|it| it.value.options.wait_for_grant)
-    {
-        log::warn!(network = %name, "the sidecar does not apply wait_for_grant; to hold a lease, see `quorate pool run --help`");
-    }
     Ok(mode)
 }
 
@@ -113,7 +108,7 @@ pub(super) async fn worker(
     args: &Args,
     mut mode: Mode,
     address: String,
-    options: HolderOptions,
+    mut options: HolderOptions,
 ) -> Result<Worker, Error> {
     let (name, mut profile) = match &mut mode {
         Mode::Set { set, .. } => {
@@ -140,11 +135,13 @@ pub(super) async fn worker(
 
     // A set's registration has the capacity in shards already, in the unit that all releases know.
     let is_set = matches!(mode, Mode::Set { .. });
-    for (resource, amount) in args.capacity.iter().flat_map(|capacity| capacity.iter()) {
+    let resources = args.capacity.clone().unwrap_or_default();
+    for (resource, amount) in resources.capacity {
         if !is_set || resource.as_str() != SHARDS {
-            profile.capacity.set(resource.clone(), amount);
+            profile.capacity.set(resource, amount);
         }
     }
+    options.units = resources.units;
     profile.labels = args.labels.iter().cloned().chain(profile.labels).collect();
     Ok(Worker::new(client, &name, profile, args.ttl, mode, options))
 }
@@ -159,9 +156,11 @@ fn handle(client: &Client, args: &Args, count: Option<u32>) -> quorate::ShardSet
     if let Some(name) = &args.name {
         set = set.identity(name.as_str());
     }
-    let mut capacity = args.capacity.iter().flat_map(|capacity| capacity.iter());
-    if let Some((_, shards)) = capacity.find(|(resource, _)| resource.as_str() == SHARDS) {
-        set = set.capacity(u32::try_from(shards).unwrap_or(u32::MAX));
+    let mut capacity = args.capacity.iter().flat_map(|resources| &resources.capacity);
+    if let Some((_, shards)) = capacity.find(|(resource, _)| resource.as_str() == SHARDS)
+        && *shards > 0
+    {
+        set = set.capacity(u32::try_from(*shards).unwrap_or(u32::MAX));
     }
     if let Some(timeout) = args.warm_up {
         set = set.warm_up(timeout);

@@ -6,7 +6,7 @@ use quorate_client::{
     Client,
     internal::{LinkKeeper, when_some},
 };
-use quorate_core::{ConnectionObservation, Epoch, LinkId, Name, SessionId, internal::link::broken};
+use quorate_core::{ConnectionObservation, Epoch, LinkId, Name, SessionId};
 
 use super::protocol::{Event, LinkLine};
 
@@ -71,7 +71,7 @@ impl Links {
     /// Handles `link`. The error is a message for the program's author.
     pub(super) fn observe(
         &self,
-        LinkLine { from, to, assignment, up, error }: LinkLine,
+        LinkLine { from, to, assignment, observed }: LinkLine,
     ) -> Result<(), String> {
         let name = |text: &str| Name::new(text).map_err(|error| error.to_string());
         let id = match (from, to) {
@@ -84,14 +84,10 @@ impl Links {
                 );
             }
         };
-        let seen = match (up, error) {
-            _ if id.is_local() => {
-                return Err(format!("{} is this worker: name the other one", self.worker));
-            }
-            (true, None) => ConnectionObservation::Up,
-            (true, Some(_)) => return Err("a link that is `up` has no `error`".to_owned()),
-            (false, error) => broken(&error.unwrap_or_default()),
-        };
+        if id.is_local() {
+            return Err(format!("{} is this worker: name the other one", self.worker));
+        }
+        let seen = observed.read()?;
         let links = self.keeper.as_ref().map(|(_, keeper)| keeper.links()).unwrap_or_default();
         let epoch = assignment.epoch(links.get(&id).map(|link| link.epoch))?;
         if let Some((_, keeper)) = &self.keeper {

@@ -42,11 +42,11 @@ use self::{
     former_owners::FormerOwners,
     links::Links,
     mode::Mode,
-    owners::OwnerMap,
+    owners::OwnerMaps,
     program::{Activity, Program},
     protocol::{Event, Reply, Request},
     store::{Call, Store},
-    worker::{Worker, idle_deadline},
+    worker::{Unreleased, Worker, idle_deadline},
 };
 use super::Context;
 use crate::{
@@ -77,8 +77,9 @@ pub(super) async fn run(context: &Context, args: Args) -> Result<ExitCode> {
     let lock = join::lock(&client, &args).await;
     let store = context.client_of(context.client_config().with_exactly_once());
     let store = Store::new(store.map_err(|it| context.explain(&it))?, mode.clone());
-    let map = (args.map || args.follow).then(|| OwnerMap::open(&client, &mode));
-    let mut map = OptionFuture::from(map).await.transpose().map_err(|it| context.explain(&it))?;
+    let own_map = (args.map || args.follow).then_some(&mode);
+    let maps = OwnerMaps::open(&client, own_map, &args.map_of).await;
+    let mut maps = maps.map_err(|error| context.explain(&error))?;
     // A shard is split only after its owner has released it.
     let owns_processes = matches!(mode, Mode::Network(_)) && !args.follow;
     let former_owners = owns_processes.then(|| FormerOwners::open(&client, &args.network));
@@ -94,7 +95,7 @@ pub(super) async fn run(context: &Context, args: Args) -> Result<ExitCode> {
         shards: mode.count(),
         named: mode.is_named(),
     });
-    if let Some(first) = map.as_mut().and_then(OwnerMap::take) {
+    for first in maps.take() {
         program.send(&first);
     }
     let mut sidecar = Sidecar {
@@ -105,7 +106,7 @@ pub(super) async fn run(context: &Context, args: Args) -> Result<ExitCode> {
         mode,
         definition: (!args.follow).then_some(definition),
         conflict: None,
-        map,
+        maps,
         former_owners,
         store,
         lock,
@@ -131,7 +132,7 @@ struct Sidecar<'a> {
     definition: Option<DefinitionWatch>,
     /// Why the sidecar stops, if its set was replaced by one that the program cannot serve.
     conflict: Option<String>,
-    map: Option<OwnerMap>,
+    maps: OwnerMaps,
     former_owners: Option<FormerOwners>,
     store: Store,
     lock: Option<Arc<RunLock>>,
@@ -193,7 +194,7 @@ impl Sidecar<'_> {
                 }
                 result = self.store.next(), if takes_results => self.program.send(&result),
                 () = when_some(self.definition.as_mut().map(DefinitionWatch::changed)) => self.stop_on_conflict(),
-                () = when_some(self.map.as_mut().map(OwnerMap::changed)) => {}
+                () = self.maps.changed() => {}
                 () = when_some(self.former_owners.as_mut().map(FormerOwners::changed)) => {}
                 () = when_some(self.links.as_mut().map(Links::changed)) => {}
                 _ = tick.tick() => if let Err(failure) = self.tick() {
@@ -274,17 +275,14 @@ impl Sidecar<'_> {
         match &mut self.worker {
             Some(worker) => worker
                 .reconcile(&mut self.program, self.former_owners.as_ref())
-                .map_err(|(id, epoch)| {
-                    let reply = format!("`released` for {id} with token {}", epoch.token());
-                    overdue(&reply, self.args.step_timeout(), "--handoff-timeout")
-                })?,
+                .map_err(|unreleased| overdue_release(&unreleased, self.args))?,
             None => self.program.extend(idle_deadline(self.args.ttl)),
         }
         // Changes of the map and the links are coalesced while the program is behind.
-        if self.program.is_flushed()
-            && let Some(changes) = self.map.as_mut().and_then(OwnerMap::take)
-        {
-            self.program.send(&changes);
+        if self.program.is_flushed() {
+            for changes in self.maps.take() {
+                self.program.send(&changes);
+            }
         }
         if let Some(links) = self.links.as_mut().filter(|_| self.program.is_flushed()) {
             let session = self.worker.as_ref().and_then(|it| it.holder.session());
@@ -409,7 +407,10 @@ impl Sidecar<'_> {
                 worker.released(&id, epoch)?;
             }
             (Reply::Load { partition, load }, _, Some(worker)) => {
-                worker.set_load(&id(&partition)?, load);
+                worker.set_load(&id(&partition)?, load)?;
+            }
+            (Reply::Peer { partition, token, observed }, _, Some(worker)) => {
+                worker.observe_peer(&partition, token, observed.read()?)?;
             }
         }
         // A program with one thread reaches the ping only after the events before it.
@@ -430,6 +431,16 @@ impl Sidecar<'_> {
 fn overdue(reply: &str, limit: Duration, flag: &str) -> Failure {
     Failure::rejected(format!("the program was killed: no {reply} within {limit:?} ({flag})"))
         .hint("it must keep reading standard input, and flush standard output after each line")
+}
+
+fn overdue_release(unreleased: &Unreleased, args: &Args) -> Failure {
+    let Unreleased { id, epoch, is_revoked } = unreleased;
+    let reply = format!("`released` for {id} with token {}", epoch.token());
+    if !is_revoked {
+        return overdue(&reply, args.step_timeout(), "--handoff-timeout");
+    }
+    Failure::rejected(format!("the program was killed: no {reply}, whose resources were revoked"))
+        .hint("it must reply to `lost` immediately; for slow saves, raise the pool's --grace")
 }
 
 fn explain(context: &Context, error: quorate::Error) -> anyhow::Error {

@@ -1,7 +1,7 @@
 //! What the program has been told to serve: a dataflow network, or a set that divides its work in one way. Pure.
 
 use quorate_core::{
-    Name, PartitionId, PlacedProcess,
+    Load, Name, PartitionId, PlacedProcess,
     internal::shard_set::{ShardSet, former},
 };
 
@@ -32,6 +32,14 @@ impl Mode {
         match self {
             Self::Set { set, .. } if !set.is_named => Some(set.count),
             _ => None,
+        }
+    }
+
+    /// Returns the highest load of a partition: a utilization in a network, and a number in any unit in a set.
+    pub(super) fn load_max(&self) -> f64 {
+        match self {
+            Self::Network(_) => 1.0,
+            Self::Set { .. } => Load::NUMBER_MAX,
         }
     }
 

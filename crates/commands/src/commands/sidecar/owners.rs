@@ -5,12 +5,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures::future::select_all;
 use quorate::internal::{LiveMirror, destination};
 use quorate_client::{
     Client, Error,
     internal::{LogLimit, view_filter},
 };
-use quorate_core::{Key, Kind, RecordValue as _, streams::view::Route};
+use quorate_core::{Epoch, Key, Kind, Name, RecordValue as _, streams::view::Route};
 use quorate_platform::log;
 
 use super::{
@@ -18,8 +19,12 @@ use super::{
     protocol::{Event, Owner, StandbyEntry},
 };
 
-/// The routes, and what the program knows of them.
-pub(super) struct OwnerMap {
+/// The maps that the program has asked for.
+pub(super) struct OwnerMaps(Vec<OwnerMap>);
+
+/// The routes of one set or network, and what the program knows of them.
+struct OwnerMap {
+    name: Name,
     routes: LiveMirror,
     /// The number of shards of a hashed set. It stays while the set does not exist.
     count: Option<u32>,
@@ -30,15 +35,56 @@ pub(super) struct OwnerMap {
     log: LogLimit,
 }
 
+impl OwnerMaps {
+    /// Loads the routes of what the program serves, if it wants them, and of other sets. None needs to exist yet.
+    pub(super) async fn open(
+        client: &Client,
+        own: Option<&Mode>,
+        others: &[Name],
+    ) -> Result<Self, Error> {
+        let mut maps = Vec::new();
+        if let Some(mode) = own {
+            let map = OwnerMap::open(client, mode.name()).await?;
+            maps.push(OwnerMap { count: mode.count(), is_named: mode.is_named(), ..map });
+        }
+        for name in others {
+            if maps.iter().any(|map| map.name == *name) {
+                continue;
+            }
+            let map = OwnerMap::open(client, name).await?;
+            if map.dirty.is_empty() {
+                log::warn!(set = %name, "the set of --map-of has no shards, or does not exist yet");
+            }
+            maps.push(map);
+        }
+        Ok(Self(maps))
+    }
+
+    /// Waits until a map may have changed. Cancel safe.
+    pub(super) async fn changed(&mut self) {
+        if self.0.is_empty() {
+            return std::future::pending().await;
+        }
+        let (_, first, _) = select_all(self.0.iter_mut().map(|map| Box::pin(map.changed()))).await;
+        // Otherwise a set that keeps changing would hold up the later ones.
+        self.0.rotate_left(first + 1);
+    }
+
+    /// Returns an event for each map that has changed since the last call. The first call returns all maps.
+    pub(super) fn take(&mut self) -> Vec<Event> {
+        self.0.iter_mut().filter_map(OwnerMap::take).collect()
+    }
+}
+
 impl OwnerMap {
-    /// Loads the routes. The set or network need not exist yet.
-    pub(super) async fn open(client: &Client, mode: &Mode) -> Result<Self, Error> {
-        let routes = LiveMirror::open(client, view_filter(Kind::Route, Some(mode.name()))).await?;
+    async fn open(client: &Client, name: &Name) -> Result<Self, Error> {
+        let routes = LiveMirror::open(client, view_filter(Kind::Route, Some(name))).await?;
         let dirty = routes.keys().cloned().collect();
         Ok(Self {
+            name: name.clone(),
             routes,
-            count: mode.count(),
-            is_named: mode.is_named(),
+            count: None,
+            is_named: false,
             sent: None,
             dirty,
             log: LogLimit::default(),
@@ -46,7 +92,7 @@ impl OwnerMap {
     }
 
     /// Waits until the map may have changed. Logs and retries failures. Cancel safe.
-    pub(super) async fn changed(&mut self) {
+    async fn changed(&mut self) {
         match self.routes.next().await {
             Ok(changed) => self.dirty.extend(changed.into_iter().map(|(key, _)| key)),
             Err(error) if self.log.is_due() => {
@@ -57,7 +103,7 @@ impl OwnerMap {
     }
 
     /// Returns the entries that have changed since the last call, if any have. The first call returns all, even if there are none.
-    pub(super) fn take(&mut self) -> Option<Event> {
+    fn take(&mut self) -> Option<Event> {
         let is_first = self.sent.is_none();
         let sent = self.sent.get_or_insert_default();
         let mut owners = Vec::new();
@@ -76,7 +122,8 @@ impl OwnerMap {
             }
             sent.insert(key, current);
         }
-        (is_first || !owners.is_empty()).then_some(Event::Map {
+        (is_first || !owners.is_empty()).then(|| Event::Map {
+            set: self.name.to_string(),
             shards: self.count,
             named: self.is_named,
             owners,
@@ -99,6 +146,7 @@ fn entry(route: &Route) -> Owner {
         name: route.is_named.then(|| route.partition.name().into_owned()),
         worker: owner.map(|owner| owner.worker.to_string()),
         address: owner.map(|owner| owner.address.clone()),
+        token: owner.and(route.epoch).map(Epoch::token),
         standbys: standbys.collect(),
         removed: false,
     }
@@ -106,7 +154,7 @@ fn entry(route: &Route) -> Owner {
 
 fn removed(previous: Owner) -> Owner {
     let removed = previous.name.is_some() || previous.shard.is_some();
-    Owner { worker: None, address: None, standbys: Vec::new(), removed, ..previous }
+    Owner { worker: None, address: None, token: None, standbys: Vec::new(), removed, ..previous }
 }
 
 #[cfg(test)]
@@ -129,7 +177,7 @@ mod tests {
     async fn the_count_follows_a_resize_and_a_new_set_after_a_reconnect() {
         let mut cluster = SimCluster::serving(1).await;
         let set = name("s");
-        let mut map = OwnerMap::open(&cluster.client(), &Mode::Network(set.clone())).await.unwrap();
+        let mut map = OwnerMap::open(&cluster.client(), &set).await.unwrap();
         cluster.crash(MemberId(1));
         cluster.restart(MemberId(1)).await.unwrap();
 

@@ -3,10 +3,13 @@
 //! Both sides ignore unknown fields, so a reply may be its event with another `type`.
 
 use quorate_client::{
-    IncomingPartition,
-    internal::{following, incoming_counts},
+    IncomingPartition, OwnedPartition,
+    internal::{following, incoming_counts, shard_counts},
 };
-use quorate_core::{Epoch, PartitionId, PlacedProcess, RestoreEpoch, Revision};
+use quorate_core::{
+    ConnectionObservation, Epoch, PartitionId, PlacedProcess, RestoreEpoch, Revision,
+    internal::{lease::Units, link::broken},
+};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -32,12 +35,19 @@ pub(super) enum Event {
     Prepare(Subject),
     Cancelled(Subject),
     Gained(Subject),
-    Leaving(Subject),
+    Leaving {
+        #[serde(flatten)]
+        subject: Subject,
+        /// The Unix time at which the grace period ends, if the partition's resources are revoked.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        deadline_ms: Option<u64>,
+    },
     Overdue(Subject),
     Lost(Subject),
     Suspended,
     Resumed,
     Map {
+        set: String,
         #[serde(skip_serializing_if = "Option::is_none")]
         shards: Option<u32>,
         #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -74,6 +84,8 @@ pub(super) struct Subject {
     token: Option<i64>,
     #[serde(flatten)]
     content: Content,
+    #[serde(skip_serializing_if = "Units::is_empty")]
+    units: Units,
     #[serde(flatten)]
     following: Option<Following>,
 }
@@ -102,13 +114,7 @@ struct Process {
 
 impl Subject {
     /// Describes a partition. `counts` are those that its set has had, if it was resized.
-    pub(super) fn new(
-        mode: &Mode,
-        id: &PartitionId,
-        epoch: Option<Epoch>,
-        processes: &[PlacedProcess],
-        counts: &[u32],
-    ) -> Self {
+    fn new(mode: &Mode, id: &PartitionId, processes: &[PlacedProcess], counts: &[u32]) -> Self {
         let process =
             |it: &PlacedProcess| Process { id: it.id.to_string(), parallelism: it.parallelism };
         let content = match mode {
@@ -127,17 +133,28 @@ impl Subject {
         };
         Self {
             partition: id.to_string(),
-            epoch: epoch.map(|it| it.to_string()),
-            token: epoch.map(Epoch::token),
+            epoch: None,
+            token: None,
             content,
+            units: Units::new(),
             following: None,
+        }
+    }
+
+    /// Describes a partition under the epoch that the program knows it by.
+    pub(super) fn owned(mode: &Mode, partition: &OwnedPartition, epoch: Epoch) -> Self {
+        Self {
+            epoch: Some(epoch.to_string()),
+            token: Some(epoch.token()),
+            units: partition.all_units().clone(),
+            ..Self::new(mode, partition.id(), partition.processes(), shard_counts(partition))
         }
     }
 
     pub(super) fn incoming(mode: &Mode, it: &IncomingPartition) -> Self {
         let following = following(it)
             .map(|it| Following { standby: it.since.to_string(), owner: it.owner.clone() });
-        Self { following, ..Self::new(mode, it.id(), None, it.processes(), incoming_counts(it)) }
+        Self { following, ..Self::new(mode, it.id(), it.processes(), incoming_counts(it)) }
     }
 }
 
@@ -151,6 +168,9 @@ pub(super) struct Owner {
     pub(super) name: Option<String>,
     pub(super) worker: Option<String>,
     pub(super) address: Option<String>,
+    /// The owner's token, which a `peer` line repeats.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) token: Option<i64>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) standbys: Vec<StandbyEntry>,
     /// Whether its set no longer has it.
@@ -208,6 +228,12 @@ pub(super) enum Reply {
         assignment: Assignment,
         error: String,
     },
+    Peer {
+        partition: String,
+        token: i64,
+        #[serde(flatten)]
+        observed: Observed,
+    },
     Link(LinkLine),
     Get(Request),
     Transaction(Request),
@@ -252,8 +278,26 @@ pub(super) struct LinkLine {
     pub(super) to: Option<String>,
     #[serde(flatten)]
     pub(super) assignment: Assignment,
-    pub(super) up: bool,
-    pub(super) error: Option<String>,
+    #[serde(flatten)]
+    pub(super) observed: Observed,
+}
+
+/// Whether the program can reach another worker.
+#[derive(Debug, Deserialize)]
+pub(super) struct Observed {
+    up: bool,
+    error: Option<String>,
+}
+
+impl Observed {
+    /// The error is a message for the program's author.
+    pub(super) fn read(self) -> Result<ConnectionObservation, String> {
+        match (self.up, self.error) {
+            (true, None) => Ok(ConnectionObservation::Up),
+            (true, Some(_)) => Err("a link that is `up` has no `error`".to_owned()),
+            (false, error) => Ok(broken(&error.unwrap_or_default())),
+        }
+    }
 }
 
 /// A request to the store. Its fields are checked later, so that a mistake gets a `result`.
@@ -273,12 +317,7 @@ impl Reply {
         if !line.trim_ascii_start().starts_with(b"{") {
             return Err("expected a JSON object; write logs to standard error".to_owned());
         }
-        match serde_json::from_slice(line).map_err(|error| error.to_string())? {
-            Self::Load { load, .. } if !(0.0..=1.0).contains(&load) => {
-                Err("`load` must be from 0 to 1".to_owned())
-            }
-            reply => Ok(reply),
-        }
+        serde_json::from_slice(line).map_err(|error| error.to_string())
     }
 }
 

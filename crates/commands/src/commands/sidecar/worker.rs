@@ -18,10 +18,10 @@ use std::{
 
 use quorate_client::{
     Client, Error, ErrorKind, OwnedPartition, Reason, SessionOptions, WorkerProfile,
-    internal::{Directive, Holder, HolderOptions, Loads, LogLimit, Step, shard_counts},
+    internal::{Directive, Holder, HolderOptions, Loads, LogLimit, Peers, Step, release_by},
     sessions::session::{BootClock, Clock as _},
 };
-use quorate_core::{Epoch, Name, PartitionId, internal::status::error_text};
+use quorate_core::{ConnectionObservation, Epoch, Name, PartitionId, internal::status::error_text};
 use quorate_platform::log;
 use tokio::time::{Instant, timeout};
 
@@ -38,6 +38,20 @@ const MERGED: &str = "it was merged or split, but a partition of a set must be e
 /// Returns the deadline of a program without a session: a little less than a new session gives.
 pub(super) fn idle_deadline(ttl: Duration) -> Duration {
     BootClock.now() + ttl * 3 / 4
+}
+
+/// Returns the Unix time in milliseconds at which a duration from now ends.
+fn unix_ms_after(duration: Duration) -> Option<u64> {
+    let at = SystemTime::now().duration_since(UNIX_EPOCH).ok()? + duration;
+    at.as_millis().try_into().ok()
+}
+
+/// A partition whose `released` is overdue.
+#[derive(Debug)]
+pub(super) struct Unreleased {
+    pub(super) id: PartitionId,
+    pub(super) epoch: Epoch,
+    pub(super) is_revoked: bool,
 }
 
 /// Dropping it frees the partitions, so the program must have released them or be dead.
@@ -62,6 +76,7 @@ pub(super) struct Worker {
     /// The first state that was discarded unsaved.
     pub(super) loss: Option<String>,
     loads: Loads,
+    peers: Peers,
     log: LogLimit,
 }
 
@@ -78,6 +93,7 @@ impl Worker {
         let ownership = client.own_partitions(name, profile, session).with_warm_up();
         Self {
             loads: options.loads.clone(),
+            peers: options.peers.clone(),
             keeps_state: options.keeps_state,
             is_suspended: false,
             unconfirmed: 0,
@@ -100,7 +116,7 @@ impl Worker {
         &mut self,
         program: &mut Program,
         former_owners: Option<&FormerOwners>,
-    ) -> Result<(), (PartitionId, Epoch)> {
+    ) -> Result<(), Unreleased> {
         let may_start =
             |partition: &OwnedPartition| former_owners.is_none_or(|it| it.have_stopped(partition));
         while let Some(directive) = self.holder.directive() {
@@ -175,7 +191,7 @@ impl Worker {
         partition: &OwnedPartition,
         epoch: Epoch,
         step: &Step,
-    ) -> Result<Option<Event>, (PartitionId, Epoch)> {
+    ) -> Result<Option<Event>, Unreleased> {
         let id = partition.id();
         let has_earlier_epoch = self.latest.contains_key(id);
         if *step == Step::Interrupt && has_earlier_epoch {
@@ -218,7 +234,7 @@ impl Worker {
         partition: &OwnedPartition,
         epoch: Epoch,
         step: &Step,
-    ) -> Result<Option<Event>, (PartitionId, Epoch)> {
+    ) -> Result<Option<Event>, Unreleased> {
         let id = partition.id();
         if self.mode.is_merged(id, partition.processes()) && !self.refuse_merged(id, epoch, step) {
             return Ok(None);
@@ -227,16 +243,19 @@ impl Worker {
         let latest = self.latest.entry(id.clone()).or_default();
         latest.0 = epoch;
         latest.1.into_iter().for_each(|load| self.loads.set(partition, load));
+        let subject = Subject::owned(&self.mode, partition, epoch);
+        let release_by = release_by(partition);
         let event = match step {
             Step::Load | Step::Resume => {
                 self.unsaved.remove(id);
-                Event::Gained
+                Event::Gained(subject)
             }
             Step::Save { .. } => {
                 self.unsaved.entry(id.clone()).or_default();
-                Event::Leaving
+                let left = release_by.map(|at| at.saturating_duration_since(Instant::now()));
+                Event::Leaving { subject, deadline_ms: left.and_then(unix_ms_after) }
             }
-            Step::GiveUp => Event::Overdue,
+            Step::GiveUp => Event::Overdue(subject),
             Step::Discard(cause) => {
                 let failed_save = self.unsaved.remove(id).filter(|it| !it.is_empty());
                 let had_state = self.keeps_state && self.holder.lifecycle.is_loaded(id);
@@ -244,7 +263,7 @@ impl Worker {
                     log::error!(partition = %id, cause, "a partition's unsaved state is lost");
                     self.loss.get_or_insert(format!("the state of {id} is lost: {cause}"));
                 }
-                Event::Lost
+                Event::Lost(subject)
             }
             // `leaving` covers the work in flight, too.
             Step::Quiesce => {
@@ -252,15 +271,11 @@ impl Worker {
                 return Ok(None);
             }
             Step::Interrupt => return Ok(None),
-            Step::Overdue(_) => return Err((id.clone(), epoch)),
+            Step::Overdue(_) => {
+                return Err(Unreleased { id: id.clone(), epoch, is_revoked: release_by.is_some() });
+            }
         };
-        Ok(Some(event(Subject::new(
-            &self.mode,
-            id,
-            Some(epoch),
-            partition.processes(),
-            shard_counts(partition),
-        ))))
+        Ok(Some(event))
     }
 
     /// Returns how much longer the session is valid, if it is.
@@ -276,8 +291,7 @@ impl Worker {
 
     /// Returns the Unix time in milliseconds until which the session is valid.
     pub(super) fn valid_until_ms(&self) -> Option<u64> {
-        let until = SystemTime::now().duration_since(UNIX_EPOCH).ok()? + self.remaining()?;
-        until.as_millis().try_into().ok()
+        unix_ms_after(self.remaining()?)
     }
 
     /// Talks to the cluster until something has happened. Errors are permanent. Cancel safe.
@@ -373,13 +387,35 @@ impl Worker {
         }
     }
 
-    pub(super) fn set_load(&mut self, id: &PartitionId, load: f64) {
+    /// Handles `load`. One for a partition that the program no longer has is ignored.
+    pub(super) fn set_load(&mut self, id: &PartitionId, load: f64) -> Result<(), String> {
+        let load_max = self.mode.load_max();
+        if !(0.0..=load_max).contains(&load) {
+            return Err(format!("`load` must be from 0 to {load_max}"));
+        }
         if let Some((epoch, latest)) = self.latest.get_mut(id)
             && let Some(partition) = self.holder.lifecycle.held(id, *epoch)
         {
             *latest = Some(load);
             self.loads.set(partition, load);
         }
+        Ok(())
+    }
+
+    /// Handles `peer`.
+    pub(super) fn observe_peer(
+        &self,
+        partition: &str,
+        token: i64,
+        seen: ConnectionObservation,
+    ) -> Result<(), String> {
+        if matches!(self.mode, Mode::Network(_)) {
+            return Err("`peer` is for shard sets: in a network, report with `link`".to_owned());
+        }
+        let id = PartitionId::parse(partition)
+            .ok_or("`partition` must be that of a map's entry, such as \"totals/3\"")?;
+        self.peers.set(&id, token, seen);
+        Ok(())
     }
 
     /// Frees all partitions immediately. A crash counts against them.

@@ -6,6 +6,7 @@ mod counter;
 mod crashes;
 mod keeping;
 mod links;
+mod needs;
 mod replicas;
 mod rig;
 mod sets;
@@ -71,7 +72,7 @@ fn a_shard_is_prepared_handed_off_and_followed() {
         gained,
         json!({"type": "gained", "partition": "s/0", "shard": 0, "epoch": epoch, "token": token})
     );
-    let owners = json!([{"partition": "s/0", "shard": 0, "worker": "s.b", "address": NOWHERE}]);
+    let owners = json!([{"partition": "s/0", "shard": 0, "worker": "s.b", "address": NOWHERE, "token": token}]);
     while follower.receives("map")["owners"] != owners {}
 
     b.sidecar.signal(Signal::TERM);
@@ -185,7 +186,9 @@ fn malformed_lines_get_errors_and_change_nothing() {
         (br#"{"type":"released","partition":"s/0"}"#, "missing field `token`"),
         (br#"{"type":"released","partition":"s/0","epoch":"7"}"#, "`epoch` must be"),
         (br#"{"type":"ready","partition":"other/0"}"#, "`partition` must be"),
-        (br#"{"type":"load","partition":"s/0","load":80}"#, "from 0 to 1"),
+        (br#"{"type":"load","partition":"s/0","load":-1}"#, "must be from 0 to"),
+        (br#"{"type":"peer","partition":"t/0","up":true}"#, "missing field `token`"),
+        (br#"{"type":"peer","partition":"t","token":1,"up":true}"#, "`partition` must be"),
         (&vec![b'{'; 3 << 20], "at most 1048576 bytes"),
         (unrequested.as_bytes(), "must follow `leaving` or `lost`"),
     ] {

@@ -46,7 +46,7 @@ fn a_named_partition_is_prepared_moved_and_saved_before_its_removal() {
     let second = b.receives("gained");
     assert_eq!(
         entry_where(&follower, |entry| entry["worker"] == "s.b"),
-        json!({"partition": "s/eu/größe", "name": "eu/größe", "worker": "s.b", "address": NOWHERE})
+        json!({"partition": "s/eu/größe", "name": "eu/größe", "worker": "s.b", "address": NOWHERE, "token": second["token"]})
     );
 
     operate(&cluster, "shards remove s eu/größe");

@@ -1,0 +1,118 @@
+//! Units, loads and peers of a set, and networks that take their resources from a pool.
+
+use quorate_testkit::internal::until_blocking;
+use serde_json::{Value, json};
+
+use super::{operate, rig::Scripted};
+use crate::harness::Cluster;
+
+/// No timeout can be what ends a wait, and pings are frequent.
+const PATIENT: &str = "--ttl 90s --pong-timeout 30s";
+
+const TRAINING: &str = r#"
+policy = { pool = "gpus" }
+processes = [{ id = "train", component = "train", needs = { cpu = 1, gpu = 1 } }]
+"#;
+
+/// Skips the events of other types.
+fn next_of(program: &Scripted, kind: &str) -> Value {
+    std::iter::repeat_with(|| program.next()).find(|event| event["type"] == kind).unwrap()
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_program_gets_the_units_of_its_shard_and_reports_its_load_and_its_peer() {
+    let cluster = Cluster::start();
+    operate(&cluster, "pool create licences --capacity licence=[l1]");
+    operate(&cluster, "shards create ingest --named --pool licences --needs licence=1");
+    let started = json!({"type": "started", "address": "totals.example:1"});
+    let totals = Scripted::start_with(&cluster, &format!("totals --shards 1 {PATIENT}"), started);
+    let token = totals.receives("gained")["token"].take();
+    operate(&cluster, "shards connect ingest totals");
+
+    let flags = "--capacity gpu=[g7],memory=1GiB --labels disk=ssd --map-of totals";
+    let ingest = Scripted::start(&cluster, &format!("ingest {flags} {PATIENT}"));
+    let mut map = ingest.receives("map");
+    assert_eq!(map["set"], "totals");
+    let mut peer = map["owners"][0].take();
+    assert_eq!([&peer["address"], &peer["token"]], [&json!("totals.example:1"), &token]);
+
+    operate(&cluster, "shards add ingest acme --needs gpu=1,memory=1GiB --requires disk=ssd");
+    assert_eq!(ingest.receives("gained")["units"], json!({"gpu": ["g7"], "licence": ["l1"]}));
+    ingest.reply("load", json!({"partition": "ingest/acme", "load": 4500}));
+
+    let shows = |state: &str| {
+        until_blocking("the map shows the report", || {
+            cluster.json(&["connection", "list"]).pop().filter(|path| path["state"] == state)
+        })
+    };
+    shows("unknown");
+    peer["up"] = false.into();
+    peer["error"] = "connection refused".into();
+    ingest.reply("peer", peer.clone());
+    assert!(shows("broken").to_string().contains("connection refused"));
+    ingest.reply("peer", json!({"partition": peer["partition"], "token": token, "up": true}));
+    shows("up");
+    until_blocking("the load", || {
+        let partitions = cluster.json(&["partition", "list"]);
+        partitions.iter().any(|partition| partition["observed_load_ppm"] == 4_500_000_000_u64)
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn failed_saves_do_not_postpone_a_revocation_and_the_other_shard_stays() {
+    let cluster = Cluster::start();
+    operate(&cluster, "pool create licences --capacity licence=2 --grace 2s");
+    operate(&cluster, "shards create s 2 --pool licences --needs licence=1");
+    let program = Scripted::start(&cluster, &format!("s {PATIENT}"));
+    let gained = [program.receives("gained"), program.receives("gained")];
+
+    operate(&cluster, "pool set licences --capacity licence=1");
+    let mut event = program.receives("leaving");
+    while event["type"] == "leaving" {
+        assert!(event["deadline_ms"].is_u64(), "{event}");
+        event["error"] = "disk full".into();
+        program.reply("failed", event);
+        event = program.next();
+    }
+    assert_eq!(event["type"], "lost", "{event}");
+    let kept = gained.iter().find(|other| other["partition"] != event["partition"]).unwrap();
+    program.reply("released", event);
+
+    until_blocking("only the other shard is owned", || {
+        let partitions = cluster.json(&["partition", "list"]);
+        let tokens = partitions.iter().map(|partition| &partition["token"]);
+        tokens.filter(|token| !token.is_null()).eq([&kept["token"]])
+    });
+    assert!(program.sidecar.log().contains("disk full"));
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_partition_of_a_network_is_gained_only_with_its_grant() {
+    let cluster = Cluster::start();
+    operate(&cluster, "pool create gpus --capacity gpu=[g7]");
+    operate(&cluster, "shards create first 1 --pool gpus --needs gpu=1");
+    let first = Scripted::start(&cluster, &format!("first {PATIENT}"));
+    first.receives("gained");
+
+    let file = cluster.dir().join("n.toml");
+    std::fs::write(&file, TRAINING).unwrap();
+    cluster.json(&["network", "apply", file.to_str().unwrap()]);
+    let worker = Scripted::start(&cluster, &format!("n --name w {PATIENT}"));
+    until_blocking("the network waits for its pool", || {
+        let holds = cluster.json(&["partition", "holds"]);
+        holds.iter().any(|hold| hold["partition"] == "n/0" && hold["policy"] == "pool")
+    });
+
+    operate(&cluster, "shards delete first --force");
+    let lost = next_of(&first, "lost");
+    let partitions = cluster.json(&["partition", "list", "--network", "n"]);
+    assert_eq!(partitions[0]["token"], Value::Null);
+    first.reply("released", lost);
+    assert_eq!(worker.receives("gained")["units"], json!({"gpu": ["g7"]}));
+
+    worker.reply("load", json!({"partition": "n/0", "load": 80}));
+    assert_eq!(worker.receives("error")["message"], "`load` must be from 0 to 1");
+}
