@@ -110,6 +110,7 @@ def tenant():
             path = os.pathsep.join([str(pathlib.Path(binary()).parent), os.environ["PATH"]])
             options = {"env": {**os.environ, **variables, "PATH": path, "QUORATE_PROFILE": str(admin)}, "cwd": admin.parent}
             script = f"{role}quorate account set shop --role shop; quorate certificate client shop --dir ."
+            subprocess.run([binary(), "pool", "create", "batch", "--capacity=licence=[l1]"], check=True, **options)
             for name in ("shop", "ads"):
                 subprocess.run(["sh", "-ec", script.replace("shop", name)], check=True, timeout=PATIENCE_S, **options)
             yield {**variables, "QUORATE_PROFILE": str(admin.with_name("shop.toml"))}
@@ -119,7 +120,9 @@ def tenant():
 
 def with_names_of_shop(text):
     text = re.sub(r"\b(greeting|(orders|parcels|stock|cart|expired)/)", r"shop/\1", text)
-    text = re.sub(r'\b((report|carts|sweep)"|words["/ ])', r"shop-\1", text)
+    text = re.sub(r'\b((report|carts|sweep|ingest|totals)"|words["/ ])', r"shop-\1", text)
+    # A tenant cannot create pools, and uses the shared one.
+    text = re.sub(r"client.create_pool.*", "", text).replace('"licences"', '"batch"')
     return text.replace(".connect(split, count)", '.connect(split, count), name="shop-1", plain=True')
 
 
