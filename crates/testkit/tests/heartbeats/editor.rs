@@ -11,7 +11,7 @@ use tokio::time::sleep;
 use crate::world::{NAMES, SET, World};
 
 /// It outlasts every outage, so the library does the retries.
-const TIMEOUT: Duration = Duration::from_secs(120);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(crate) struct Editor {
     world: World,
@@ -60,7 +60,7 @@ impl Editor {
 
     pub(crate) async fn create(&self) {
         let call = self.client.create_named_shard_set(&self.set, ShardSetOptions::default());
-        self.accept("create the set", call.timeout(TIMEOUT).await);
+        self.world.accept("create the set", call.timeout(TIMEOUT).await);
     }
 
     async fn delete(&self) {
@@ -69,7 +69,7 @@ impl Editor {
         match call.timeout(TIMEOUT).await {
             // The retry of a request whose response was lost.
             Err(error) if error.reason() == Some(Reason::NotFound) => {}
-            outcome => drop(self.accept("delete the set", outcome)),
+            outcome => drop(self.world.accept("delete the set", outcome)),
         }
     }
 
@@ -93,19 +93,11 @@ impl Editor {
 
     fn check_count(&self, what: &'static str, outcome: Result<u32, impl Debug>) {
         let names = self.world.names();
-        if let Some(count) = self.accept(what, outcome)
+        if let Some(count) = self.world.accept(what, outcome)
             && count as usize != names.len()
         {
             self.world.violation("a count is wrong", &format!("{what}: {count} for {names:?}"));
         }
-    }
-
-    fn accept<T>(&self, what: &'static str, outcome: Result<T, impl Debug>) -> Option<T> {
-        self.world.count(what);
-        if let Err(error) = &outcome {
-            self.world.violation("a valid change fails", &format!("{what}: {error:?}"));
-        }
-        outcome.ok()
     }
 
     /// Returns one name, and each other with this chance.

@@ -7,6 +7,7 @@
 //! ```
 //!
 //! The set is hashed or named. In a named set, an editor adds, removes and syncs names meanwhile, and all workers have state.
+//! A third variant connects a set of each kind, and gives their partitions units: see `records`.
 //!
 //! `QUORATE_SEEDS=FROM..TO` selects the seeds, and `RUST_LOG=heartbeats=info` shows what happens.
 
@@ -16,11 +17,16 @@ mod calls;
 mod copy;
 mod editor;
 mod grants;
+mod job;
 mod ledger;
+mod links;
 mod names;
 mod operator;
 #[cfg(feature = "mutations")]
 mod planted;
+mod records;
+mod role;
+mod units;
 mod worker;
 mod world;
 
@@ -33,7 +39,11 @@ use crate::world::{UNSAVED, Variant, Verdict, World};
 fn run(seed: u64, variant: Variant) -> Verdict {
     let simulation = async move || {
         let world = World::new(seed, variant);
-        if world.is_named() { names::run(world).await } else { operator::run(world).await }
+        match variant {
+            Variant::Hashed => operator::run(world).await,
+            Variant::Named | Variant::NamedWithSkippedSaves => names::run(world).await,
+            Variant::Connected => records::run(world).await,
+        }
     };
     // A seed repeats its execution only on a fresh thread.
     let running = thread::spawn(move || simulate(seed, simulation()).unwrap());
@@ -63,6 +73,13 @@ fn a_worker_that_releases_a_removed_name_without_saving_is_found() {
     let found = (0..10).find_map(find);
     println!("a removed name is not saved: {found:?}");
     assert!(found.is_some(), "the skipped save has escaped");
+}
+
+#[test]
+#[ignore = "slow"]
+fn units_have_one_user_and_the_connection_map_becomes_true() {
+    let is_long = std::env::var_os("QUORATE_LONG").is_some();
+    check_seeds(Variant::Connected, if is_long { 0..300 } else { seeds_or(0..3) });
 }
 
 fn seeds_or(usual: Range<u64>) -> Range<u64> {

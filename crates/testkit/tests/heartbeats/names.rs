@@ -6,13 +6,14 @@ use std::{
 };
 
 use quorate::{Route, Router};
-use quorate_core::{Partition, PartitionId, fixtures::name};
+use quorate_core::{Partition, PartitionId};
 
 use crate::{
     copy::Copy,
     editor::Editor,
     operator::Operator,
-    world::{LIBRARY, NAMES, SET, Verdict, World, address, partition},
+    role::Role,
+    world::{NAMES, SET, Verdict, World, address, partition},
 };
 
 const ACTIONS: u32 = 20;
@@ -26,9 +27,9 @@ pub(crate) async fn run(world: World) -> Verdict {
     editor.create().await;
     let router = operator.client.named_shards(SET).router().await.unwrap();
     operator.start_workers();
-    for number in 0..2 {
-        let name = format!("{LIBRARY}{number}");
-        operator.copies.push(Copy::start(&world, operator.cluster.program(), &name));
+    for name in ["library0", "library1"] {
+        let role = Role::plain(SET, name);
+        operator.copies.push(Copy::start(&world, operator.cluster.program(), role));
     }
     operator.check_calm_changes(&editor).await;
     // Faults would only obscure what went wrong without them.
@@ -80,50 +81,6 @@ impl Operator {
         }
     }
 
-    async fn disturb_copy(&mut self) {
-        let copy = self.copies[self.world.draw(0..2) as usize].clone();
-        let time = self.world.millis(0..13_000);
-        match self.world.draw(0..8) {
-            0 => {
-                self.world.count("stop a copy");
-                return copy.stop.cancel();
-            }
-            1..=3 => {
-                self.world.count("fail the saves of a copy");
-                return copy.fail_saves(2 * time);
-            }
-            4 => {
-                self.world.count("kill a copy");
-                copy.program.kill();
-                return self.endanger_session(&copy);
-            }
-            5 => {
-                self.world.count("pause a copy");
-                copy.program.pause();
-            }
-            6 => {
-                self.world.count("isolate a copy");
-                copy.program.isolate();
-            }
-            _ => {
-                self.world.count("lose the responses to a copy");
-                copy.program.lose_responses();
-            }
-        }
-        self.endanger_session(&copy);
-        self.watch(time).await;
-        copy.program.heal();
-        copy.program.resume();
-    }
-
-    fn endanger_session(&self, copy: &Copy) {
-        let state = self.state();
-        let worker = state.worker(&name(&format!("{SET}.{}", copy.name)));
-        if let Some(session) = worker.and_then(|worker| worker.session) {
-            self.world.endanger(session);
-        }
-    }
-
     async fn expect_service(&mut self, router: &Router) {
         let acknowledged: BTreeSet<_> = self.world.names().iter().map(|it| partition(it)).collect();
         self.expect("exactly the acknowledged names are served, and routed", |operator| {
@@ -133,7 +90,7 @@ impl Operator {
                 && operator.tokens().keys().eq(&acknowledged)
                 && operator.agrees(router, "")
                 && operator.copies.iter().all(|copy| {
-                    copy.router().is_some_and(|router| operator.agrees(&router, &copy.name))
+                    copy.router().is_some_and(|router| operator.agrees(&router, copy.role.name))
                 })
         })
         .await;

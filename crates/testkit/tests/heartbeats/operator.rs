@@ -2,23 +2,28 @@
 
 use std::{sync::Arc, time::Duration};
 
-use quorate::{Client, Shards};
+use quorate::{Client, Shards, pools::Units};
 use quorate_core::{
     MemberId, Name, Partition, PartitionId, ShardSetOptions, State, fixtures::name,
 };
 use quorate_testkit::SimCluster;
-use tokio::time::{Instant, sleep};
+use tokio::{
+    task::JoinHandle,
+    time::{Instant, sleep},
+};
 
 use crate::{
     copy::Copy,
+    job::Job,
+    role::Role,
     worker::Worker,
-    world::{LIBRARY, SET, SHARDS, Use, Verdict, World, address},
+    world::{LIBRARY, SET, SHARDS, TOTALS, TOTALS_SHARDS, Use, Verdict, World, address},
 };
 
 const ACTIONS: u32 = 25;
 const CHECK_INTERVAL: Duration = Duration::from_millis(25);
 /// How long a user waits for a recovery or a stop. The cluster tries a worker whose loads have failed again after 30 s.
-const WAIT_MAX: Duration = Duration::from_secs(60);
+pub(crate) const WAIT_MAX: Duration = Duration::from_secs(60);
 
 pub(crate) struct Operator {
     pub(crate) world: World,
@@ -27,8 +32,10 @@ pub(crate) struct Operator {
     workers: Vec<Worker>,
     /// The copy of the library that shares a hashed set.
     hashed_copy: Option<Shards>,
-    /// Those that share a named set. They are restarted as soon as they end.
+    /// Those with state. They are restarted as soon as they end.
     pub(crate) copies: Vec<Arc<Copy>>,
+    pub(crate) jobs: Vec<Job>,
+    requests: Vec<JoinHandle<()>>,
 }
 
 /// Runs a seed with a hashed set.
@@ -58,24 +65,38 @@ impl Operator {
             workers: Vec::new(),
             hashed_copy: None,
             copies: Vec::new(),
+            jobs: Vec::new(),
+            requests: Vec::new(),
         }
     }
 
     pub(crate) fn start_workers(&mut self) {
         for name in ["a", "b", "c"] {
-            self.workers.push(Worker::start(&self.world, self.cluster.program(), name));
+            self.start_worker(Role::plain(SET, name));
         }
+    }
+
+    pub(crate) fn start_worker(&mut self, role: Role) {
+        self.workers.push(Worker::start(&self.world, self.cluster.program(), role));
     }
 
     pub(crate) async fn act(&mut self) {
         let shard = self.world.draw_partition();
-        let chosen = self.world.draw(0..3) as usize;
-        let worker = name(&format!("{SET}.{}", self.workers[chosen].name));
+        let serves_it = |at: &usize| self.workers[*at].role.set == shard.network.as_str();
+        let candidates: Vec<_> = (0..self.workers.len()).filter(serves_it).collect();
+        let chosen = self.world.choose(&candidates);
+        let role = self.workers[chosen].role;
+        let worker = role.id();
         match self.world.draw(0..22) {
             0..=3 => self.request("move", self.client.move_partitions(vec![shard], Some(&worker))),
             4..=10 => self.move_and_change_mind(shard, &worker).await,
             11 => self.request("evict", self.client.evict_worker(&worker)),
-            12 => self.request("resize", self.client.resize_shard_set(&name(SET), 2 * SHARDS)),
+            12 => {
+                let is_connected = self.world.is_connected();
+                let (set, count) =
+                    if is_connected { (TOTALS, TOTALS_SHARDS) } else { (SET, SHARDS) };
+                self.request("resize", self.client.resize_shard_set(&name(set), 2 * count));
+            }
             13 => {
                 self.world.count("stop a worker");
                 self.workers[chosen].leave();
@@ -92,9 +113,7 @@ impl Operator {
             }
             16 => {
                 self.world.count("start a worker with a name that is in use");
-                let twin =
-                    Worker::start(&self.world, self.cluster.program(), &self.workers[chosen].name);
-                self.workers.push(twin);
+                self.start_worker(role);
                 self.watch(self.world.millis(0..4_000)).await;
                 self.workers.pop().unwrap().program.kill();
             }
@@ -119,6 +138,50 @@ impl Operator {
         for to in [target, &owner.worker, target] {
             self.request("move", self.client.move_partitions(vec![id.clone()], Some(to)));
             self.watch(self.world.millis(20..1_200)).await;
+        }
+    }
+
+    pub(crate) async fn disturb_copy(&mut self) {
+        let copy = self.copies[self.world.draw(0..2) as usize].clone();
+        let time = self.world.millis(0..13_000);
+        match self.world.draw(0..8) {
+            0 => {
+                self.world.count("stop a copy");
+                return copy.stop.cancel();
+            }
+            1..=3 => {
+                self.world.count("fail the saves of a copy");
+                return copy.fail_saves(2 * time);
+            }
+            4 => {
+                self.world.count("kill a copy");
+                copy.program.kill();
+                return self.endanger_session(&copy);
+            }
+            5 => {
+                self.world.count("pause a copy");
+                copy.program.pause();
+            }
+            6 => {
+                self.world.count("isolate a copy");
+                copy.program.isolate();
+            }
+            _ => {
+                self.world.count("lose the responses to a copy");
+                copy.program.lose_responses();
+            }
+        }
+        self.endanger_session(&copy);
+        self.watch(time).await;
+        copy.program.heal();
+        copy.program.resume();
+    }
+
+    fn endanger_session(&self, copy: &Copy) {
+        let state = self.state();
+        let worker = state.worker(&copy.role.id());
+        if let Some(session) = worker.and_then(|worker| worker.session) {
+            self.world.endanger(session);
         }
     }
 
@@ -150,15 +213,23 @@ impl Operator {
     }
 
     /// Makes an operator's call in the background. It may be refused, as when its worker is down.
-    fn request(&self, what: &'static str, call: impl IntoFuture<IntoFuture: Send + 'static>) {
+    pub(crate) fn request(
+        &mut self,
+        what: &'static str,
+        call: impl IntoFuture<IntoFuture: Send + 'static>,
+    ) {
         self.world.count(what);
         let call = call.into_future();
-        tokio::spawn(async move { drop(call.await) });
+        self.requests.push(tokio::spawn(async move { drop(call.await) }));
+    }
+
+    pub(crate) fn has_no_requests(&self) -> bool {
+        self.requests.iter().all(JoinHandle::is_finished)
     }
 
     pub(crate) fn replace_gone_workers(&mut self) {
         for worker in self.workers.iter_mut().filter(|worker| worker.is_gone()) {
-            *worker = Worker::start(&self.world, self.cluster.program(), &worker.name);
+            *worker = Worker::start(&self.world, self.cluster.program(), worker.role);
         }
     }
 
@@ -196,9 +267,10 @@ impl Operator {
         let until = Instant::now() + time;
         while Instant::now() < until {
             sleep(CHECK_INTERVAL).await;
-            self.world.check(&self.uses(), &self.state());
+            let jobs: Vec<_> = self.jobs.iter().filter_map(Job::units).collect();
+            self.world.check(&self.uses(), &jobs, &self.state());
             for copy in self.copies.iter_mut().filter(|copy| !copy.program.is_alive()) {
-                *copy = Copy::start(&self.world, self.cluster.program(), &copy.name);
+                *copy = Copy::start(&self.world, self.cluster.program(), copy.role);
             }
         }
     }
@@ -209,7 +281,8 @@ impl Operator {
         let hashed = self.hashed_copy.iter().flat_map(Shards::owned);
         for shard in hashed.filter(|shard| shard.is_owned()) {
             let partition = PartitionId::new(name(SET), shard.number());
-            uses.push(Use { worker: LIBRARY.to_owned(), partition, token: shard.epoch().token() });
+            let token = shard.epoch().token();
+            uses.push(Use { worker: LIBRARY.to_owned(), partition, token, units: Units::new() });
         }
         uses
     }

@@ -1,6 +1,7 @@
 //! A worker that follows the rules of the manual. It loads and saves in the background, and either may fail.
 //!
-//! In a named set, it counts a hit for each shard that it serves, before each request.
+//! In a named set, it counts a hit for each shard that it serves, before each request. If its set sends to another, each
+//! request has what it has last observed of that set's shards.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,9 +11,11 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use quorate_core::PartitionId;
+use quorate::{Client, pools::Units};
+use quorate_core::{PartitionId, fixtures::name};
 use quorate_proto::v1::{
-    HeartbeatRequest, HeartbeatResponse, OwnedShard, ShardReport, ShardReportType,
+    HeartbeatRequest, HeartbeatResponse, OwnedShard, PeerReport, ShardLoad, ShardReport,
+    ShardReportType, UnitNames, WorkerResources, peer_report::Seen,
 };
 use quorate_testkit::SimProgram;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -21,12 +24,18 @@ use tonic::Code;
 use crate::{
     calls::Calls,
     ledger::StateId,
-    world::{SET, Use, World, address},
+    links::Sender,
+    role::{GPUS, Role},
+    units::GPU,
+    world::{SET, Use, World, address, load_of},
 };
+
+/// Longer than the grace period of a revocation and the TTL of a session together.
+const HANGS_FOR: Duration = Duration::from_secs(20);
 
 /// One run of a worker.
 pub(crate) struct Worker {
-    pub(crate) name: String,
+    pub(crate) role: Role,
     pub(crate) program: SimProgram,
     memory: Arc<Mutex<Memory>>,
 }
@@ -44,6 +53,7 @@ struct Memory {
     repeated: BTreeMap<PartitionId, ShardReport>,
     /// The shards that it has given back, with their tokens.
     failed: BTreeSet<(PartitionId, i64)>,
+    peers: Vec<PeerReport>,
     is_leaving: bool,
     has_left: bool,
 }
@@ -51,6 +61,7 @@ struct Memory {
 #[derive(Debug, Clone)]
 struct Shard {
     token: i64,
+    units: Units,
     /// The key of its state in the database.
     key: String,
     /// What it has loaded, in a named set.
@@ -66,21 +77,31 @@ enum Phase {
 }
 
 impl Worker {
-    pub(crate) fn start(world: &World, program: SimProgram, name: &str) -> Self {
-        let request = HeartbeatRequest {
-            set: SET.to_owned(),
-            name: name.to_owned(),
-            address: address(name),
+    pub(crate) fn start(world: &World, program: SimProgram, role: Role) -> Self {
+        world.links().listen(role, &program);
+        let mut request = HeartbeatRequest {
+            set: role.set.to_owned(),
+            name: role.name.to_owned(),
+            address: address(role.name),
             reports_serving: world.draw(0..2) == 0,
             resizable: true,
             ..Default::default()
         };
+        if let Some(host) = role.host {
+            request.labels.insert("host".to_owned(), host.to_owned());
+            let gpus = UnitNames { names: GPUS.map(str::to_owned).into() };
+            let units = [(GPU.to_owned(), gpus)].into();
+            request.resources = Some(WorkerResources { units, ..Default::default() });
+        }
 
         let memory = Memory { names_requests: request.reports_serving, ..Memory::default() };
         let memory = Arc::new(Mutex::new(memory));
         let calls = Calls::new(world, &program);
         program.spawn(run(world.clone(), calls, request, memory.clone()));
-        Self { name: name.to_owned(), program, memory }
+        if world.is_connected() && role.set == SET {
+            program.spawn(send(world.clone(), role, program.connect(), memory.clone()));
+        }
+        Self { role, program, memory }
     }
 
     /// Returns the shards that it may act for.
@@ -92,9 +113,10 @@ impl Worker {
         let shards = memory.shards.iter();
         shards
             .map(|(id, shard)| Use {
-                worker: self.name.clone(),
+                worker: self.role.name.to_owned(),
                 partition: id.clone(),
                 token: shard.token,
+                units: shard.units.clone(),
             })
             .collect()
     }
@@ -119,9 +141,17 @@ async fn run(
             let mut memory = memory.lock();
             memory.finish_work(&world);
             memory.count_hits(&world);
-            memory.add_wrong_report(&world);
+            memory.add_wrong_report(&world, &request.set);
             request.reports.clone_from(&memory.reports);
             request.reports.extend(memory.repeated.values().cloned());
+            request.peers.clone_from(&memory.peers);
+            if world.is_connected() {
+                let load = |id: &PartitionId| ShardLoad {
+                    partition: id.to_string(),
+                    load: load_of(&id.name()),
+                };
+                request.loads = memory.shards.keys().map(load).collect();
+            }
             request.leaving = memory.is_leaving;
             memory.next_report()
         };
@@ -151,6 +181,19 @@ async fn run(
             }
             Err(_) => sleep(Duration::from_millis(200)).await,
         }
+    }
+}
+
+async fn send(world: World, role: Role, client: Client, memory: Arc<Mutex<Memory>>) {
+    let sender = Sender::connect(&world, role, &client).await;
+    while !memory.lock().has_left {
+        let outcomes = sender.send_to_all().await.into_iter();
+        let reports = outcomes.map(|(peer, outcome)| PeerReport {
+            partition: peer.partition().to_string(),
+            token: peer.epoch().token(),
+            seen: Some(outcome.map_or_else(Seen::Broken, |()| Seen::Up(true))),
+        });
+        memory.lock().peers = reports.collect();
     }
 }
 
@@ -185,12 +228,17 @@ impl Memory {
                 None => {
                     let phase = Phase::LoadingUntil(now + world.millis(0..300));
                     let key = listed.lineage[0].clone();
-                    self.shards.insert(id, Shard { token: listed.token, key, state: None, phase });
+                    let token = listed.token;
+                    let units = units_of(listed);
+                    self.shards.insert(id, Shard { token, units, key, state: None, phase });
                 }
                 Some(shard) if listed.release && !matches!(shard.phase, Phase::SavingUntil(_)) => {
-                    shard.phase = Phase::SavingUntil(now + world.millis(0..1_500));
+                    let hangs = world.is_connected() && world.fault("a save hangs", 4);
+                    let time = if hangs { HANGS_FOR } else { world.millis(0..1_500) };
+                    shard.phase = Phase::SavingUntil(now + time);
                 }
-                Some(_) => {}
+                // The oracle finds it if they differ.
+                Some(shard) => shard.units = units_of(listed),
             }
         }
     }
@@ -244,10 +292,10 @@ impl Memory {
     }
 
     /// Reports a shard as released with the token of one that it serves: that shard itself, or any other.
-    fn add_wrong_report(&mut self, world: &World) {
+    fn add_wrong_report(&mut self, world: &World, set: &str) {
         let serving = self.shards.iter().find(|(_, shard)| matches!(shard.phase, Phase::Serving));
         let Some((_, &Shard { token, .. })) = serving else { return };
-        let id = world.draw_partition();
+        let id = world.draw_partition_of(set);
         // Nobody could tell that a report is wrong if the shard was asked for.
         let was_asked_for = |shard: &Shard| matches!(shard.phase, Phase::SavingUntil(_));
         let may_be_asked_for =
@@ -277,6 +325,10 @@ impl Memory {
         }
         self.reports.push(report);
     }
+}
+
+fn units_of(listed: &OwnedShard) -> Units {
+    listed.units.iter().map(|(resource, units)| (name(resource), units.names.clone())).collect()
 }
 
 fn id_of(listed: &OwnedShard) -> PartitionId {

@@ -1,16 +1,18 @@
 //! What the workers of one seed share: the dice, and the oracle.
 //!
 //! The oracle: while a worker may act for a shard, no coordinator has committed anything that ends this ownership, and no other
-//! worker acts for it. A shard's tokens only grow. `grants` and `ledger` have further rules.
+//! worker acts for it. A shard's tokens only grow. `grants`, `ledger`, `units` and `links` have further rules.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    fmt::Debug,
     ops::Range,
     sync::Arc,
     time::Duration,
 };
 
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
+use quorate::pools::Units;
 use quorate_core::{PartitionId, SessionId, State, fixtures::name};
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use tokio::time::Instant;
@@ -18,6 +20,8 @@ use tokio::time::Instant;
 use crate::{
     grants::{Cause, Grants},
     ledger::{Ledger, StateId},
+    links::Links,
+    units::UnitOracle,
 };
 
 pub(crate) const SET: &str = "carts";
@@ -26,6 +30,11 @@ pub(crate) const SHARDS: u32 = 8;
 /// The names that the named set can have. Some look like numbers, ids, or the escaped forms of others.
 pub(crate) const NAMES: [&str; 9] =
     ["acme", "0", "42", "042", "a", "a/b", "a%2Fb", "carts/42", "größe x->y"];
+/// The names that the named set has if it is connected.
+pub(crate) const LICENSED: [&str; 5] = ["acme", "0", "a/b", "initech", "größe x->y"];
+/// The hashed set that it then sends to, and its first count.
+pub(crate) const TOTALS: &str = "totals";
+pub(crate) const TOTALS_SHARDS: u32 = 3;
 /// The names of the library's copies begin with this.
 pub(crate) const LIBRARY: &str = "library";
 
@@ -42,6 +51,8 @@ pub(crate) enum Variant {
     Named,
     /// A planted mistake: the workers of the named set do not save a partition that was removed.
     NamedWithSkippedSaves,
+    /// A named set that sends to a hashed one. Their partitions have units, and no state.
+    Connected,
 }
 
 /// A violation of a rule.
@@ -64,6 +75,7 @@ pub(crate) struct Use {
     pub(crate) worker: String,
     pub(crate) partition: PartitionId,
     pub(crate) token: i64,
+    pub(crate) units: Units,
 }
 
 #[derive(Clone)]
@@ -79,9 +91,16 @@ struct Shared {
     highest_tokens: BTreeMap<PartitionId, i64>,
     grants: Grants,
     ledger: Ledger,
+    units: UnitOracle,
+    links: Links,
     /// The sessions of copies that were killed, paused or cut off.
     endangered: BTreeSet<SessionId>,
     verdict: Verdict,
+}
+
+/// Returns the load that the owner of a shard reports. One shard of each set is hot.
+pub(crate) fn load_of(shard: &str) -> f64 {
+    if shard == "0" { 300.0 } else { 100.0 }
 }
 
 /// Returns the id of the shard with this name or number.
@@ -104,22 +123,45 @@ impl World {
             highest_tokens: BTreeMap::new(),
             grants: Grants::default(),
             ledger: Ledger::default(),
+            units: UnitOracle::default(),
+            links: Links::default(),
             endangered: BTreeSet::new(),
             verdict: Verdict::default(),
         })))
     }
 
+    /// Returns whether the only set is a named one, whose partitions have state.
     pub(crate) fn is_named(&self) -> bool {
-        self.0.lock().variant != Variant::Hashed
+        matches!(self.0.lock().variant, Variant::Named | Variant::NamedWithSkippedSaves)
     }
 
-    /// Draws a partition that the set may have.
+    pub(crate) fn is_connected(&self) -> bool {
+        self.0.lock().variant == Variant::Connected
+    }
+
+    /// Draws a partition that any set may have.
     pub(crate) fn draw_partition(&self) -> PartitionId {
-        if self.is_named() {
-            partition(NAMES[self.draw(0..NAMES.len().try_into().unwrap()) as usize])
+        self.draw_partition_of(if self.is_connected() && self.draw(0..3) == 0 {
+            TOTALS
+        } else {
+            SET
+        })
+    }
+
+    pub(crate) fn draw_partition_of(&self, set: &str) -> PartitionId {
+        if set == TOTALS {
+            PartitionId::new(name(TOTALS), self.draw(0..TOTALS_SHARDS))
+        } else if self.is_connected() {
+            partition(self.choose(&LICENSED))
+        } else if self.is_named() {
+            partition(self.choose(&NAMES))
         } else {
             PartitionId::new(name(SET), self.draw(0..SHARDS))
         }
+    }
+
+    pub(crate) fn choose<T: Clone>(&self, choices: &[T]) -> T {
+        choices[self.draw(0..choices.len().try_into().unwrap()) as usize].clone()
     }
 
     pub(crate) fn draw(&self, range: Range<u32>) -> u32 {
@@ -167,6 +209,14 @@ impl World {
         MutexGuard::map(self.0.lock(), |shared| &mut shared.ledger)
     }
 
+    pub(crate) fn units(&self) -> MappedMutexGuard<'_, UnitOracle> {
+        MutexGuard::map(self.0.lock(), |shared| &mut shared.units)
+    }
+
+    pub(crate) fn links(&self) -> MappedMutexGuard<'_, Links> {
+        MutexGuard::map(self.0.lock(), |shared| &mut shared.links)
+    }
+
     /// Like [`Ledger::save`], with the planted mistake.
     pub(crate) fn save(&self, state: StateId, hits: u64, token: i64) {
         let partition = self.ledger().partition(state).clone();
@@ -191,8 +241,25 @@ impl World {
         shared.verdict.findings.entry(rule).or_insert(finding);
     }
 
-    /// Checks what the workers use against the newest state of any coordinator.
-    pub(crate) fn check(&self, uses: &[Use], state: &State) {
+    /// Counts a change that the cluster must accept.
+    pub(crate) fn accept<T>(
+        &self,
+        what: &'static str,
+        outcome: Result<T, impl Debug>,
+    ) -> Option<T> {
+        self.count(what);
+        if let Err(error) = &outcome {
+            self.violation("a valid change fails", &format!("{what}: {error:?}"));
+        }
+        outcome.ok()
+    }
+
+    /// Checks what the workers and the jobs use against the newest state of any coordinator.
+    pub(crate) fn check(&self, uses: &[Use], jobs: &[Units], state: &State) {
+        if self.is_connected() {
+            self.units().check(uses, jobs);
+            self.links().check(state);
+        }
         self.follow(state);
         for (at, used) in uses.iter().enumerate() {
             if let Some(other) = uses[..at].iter().find(|other| other.partition == used.partition) {
@@ -236,6 +303,8 @@ impl World {
     fn collect_findings(&self) {
         let mut findings = std::mem::take(&mut self.0.lock().grants.findings);
         findings.append(&mut self.ledger().findings);
+        findings.append(&mut self.units().findings);
+        findings.append(&mut self.links().findings);
         for Finding { rule, text } in findings {
             self.violation(rule, &text);
         }

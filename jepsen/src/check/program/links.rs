@@ -139,7 +139,7 @@ impl Links {
             let shown = match state {
                 Some(state) => format!("shows their link as {}", state.as_str()),
                 None => {
-                    "has no such link; connect the sets with `quorate shards connect`".to_owned()
+                    "has no such link; report the peers, and connect the sets with `quorate shards connect`".to_owned()
                 }
             };
             let message =
