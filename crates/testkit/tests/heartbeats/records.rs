@@ -215,7 +215,7 @@ impl Operator {
 
     /// Compares the map, as a user lists it, with the paths between the workers.
     async fn find_mistake_in_map(&self) -> Option<String> {
-        let listed = self.client.list_paths().timeout(TIMEOUT).await.unwrap().value;
+        let listed = self.client.list_paths(None).timeout(TIMEOUT).await.unwrap().value;
         let shown: BTreeMap<_, _> =
             listed.into_iter().map(|path| (path.connection.ends(), path.state)).collect();
         let truth = self.true_map();
