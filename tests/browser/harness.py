@@ -61,7 +61,7 @@ class Cluster:
         self.children: list[subprocess.Popen] = []
         self.restarted: list[subprocess.Popen] = []  # coordinators, which are stopped after all workers
         command = [binary, "--output", "json", "dev", "--processes", "--base-port", "0"]
-        command += ["--dir", str(self.folder / "dev"), "--workers", str(workers)]
+        command += ["--dir", str(self.folder / "dev")]
         output = self.folder / "dev.out"
         with output.open("w") as file:
             self.process = subprocess.Popen(command + ["--tls"] * tls, stdout=file, env=QUIET)
@@ -75,6 +75,16 @@ class Cluster:
             self.context.load_verify_locations(self.certificates / "ca.pem")
             own = self.certificates / "dev"
             self.context.load_cert_chain(f"{own}.pem", f"{own}.key")
+        self.workers: dict[str, subprocess.Popen] = {}
+        if workers:
+            self.start_sample(workers)
+
+    def start_sample(self, workers: int) -> None:
+        for name in (f"w{number + 1}" for number in range(workers)):
+            options = ["--sample", "--name", name, "--listen", "127.0.0.1:0", "--ttl", "5s"]
+            self.workers[name] = self.spawn("worker", "run", *options, account="worker")
+        wait_for(lambda: len(self.call("worker/list", {})["workers"]) == workers, "the workers")
+        self.run("network", "apply", str(ROOT / "config/networks/visits.toml"))
 
     def command(self, *arguments: str, account: str = "dev") -> list[str]:
         command = [self.binary, "--endpoints", ",".join(self.ready["endpoints"])]

@@ -368,8 +368,7 @@ class Plain(Views, unittest.TestCase):
         self.show("network/visits")
         self.shows("0 unowned", "#states")
         owner = self.until(lambda: self.route("visits/0")["owner"], "an owner")["worker"]
-        pid = next(it["pid"] for it in self.cluster.ready["workers"] if it["name"] == owner)
-        os.kill(pid, signal.SIGKILL)
+        self.cluster.workers[owner].kill()
         self.shows(rf"{owner} lost \d partitions?\. The last new owner was chosen", "#timeline")
         self.until(lambda: self.all(f".lane[data-owner={owner}] .loss"), "a mark in its lane")
         self.shows(f"^{owner} 0$", f".lane[data-owner={owner}]")

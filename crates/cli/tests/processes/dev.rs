@@ -107,15 +107,27 @@ fn back(cluster: &Cluster, config: &Path) -> Running {
 fn the_demo_shows_who_lost_a_partition_and_who_has_it_now() {
     let mut cluster = Cluster::start_with(&["--base-port", "0", "--workers", "2"]);
     let next = |event: &str| {
-        cluster.running.json_where(|line| line["event"] == event && line["partition"] == "visits/0")
+        cluster
+            .running
+            .json_where(|line| line["event"] == event && line["partition"] == "shops/games")
     };
     let first = next("partition_granted");
-    let workers = cluster.ready["workers"].as_array().unwrap();
-    signal(pid(workers.iter().find(|it| it["name"] == first["worker"]).unwrap()), Signal::KILL);
+    let mut workers = cluster.ready["workers"].as_array().unwrap().iter();
+    let owner =
+        workers.find(|it| first["worker"] == format!("shops.{}", it["name"].as_str().unwrap()));
+    signal(pid(owner.unwrap()), Signal::KILL);
 
     let lost = next("partition_lost");
     assert_eq!((&lost["worker"], &lost["epoch"]), (&first["worker"], &first["epoch"]));
     assert_ne!(next("partition_granted")["epoch"], first["epoch"]);
+
+    let games = |more_than: u64| {
+        let count = |line: &Value| line["shops"]["games"].as_u64().unwrap_or(0);
+        count(&cluster.running.json_where(|line| count(line) > more_than))
+    };
+    games(games(0));
+    let allocations = cluster.json(&["allocation", "list"]);
+    assert_eq!(allocations.iter().filter(|it| it["state"] == "granted").count(), 3);
     assert!(cluster.running.stop().success());
 }
 

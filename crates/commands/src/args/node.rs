@@ -40,10 +40,13 @@ pub(crate) struct Dev {
     /// Run each coordinator in its own process, so that you can kill one
     #[arg(long)]
     pub(crate) processes: bool,
-    /// Start this many workers, too, each in its own process, with a sample network
+    /// Start this many workers, too, each in its own process, with a demo
     #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true,
         value_parser = clap::value_parser!(u16).range(..=64))]
     pub(crate) workers: u16,
+    /// Be the worker of the demo that has this name
+    #[arg(long, value_name = "NAME", hide = true)]
+    pub(crate) as_worker: Option<String>,
     /// Use mutual TLS with generated certificates, and write a profile with your credentials
     #[arg(long)]
     pub(crate) tls: bool,
@@ -70,7 +73,7 @@ Examples:
   quorate dev                          keep the data in a temporary directory
   quorate dev --dir ./quorate-data     keep the data; the same command starts the cluster again
   quorate dev --processes              print process ids; kill one to see failover
-  quorate dev --processes --workers 3  run a sample network; kill a worker to see it recover
+  quorate dev --processes --workers 3  run a demo; kill a worker to see it recover
   quorate dev --tls                    try mutual TLS, roles and accounts
   quorate dev --etcd                   try etcdctl, or a program written for etcd
   quorate dev --base-port 0            pick free ports and print them";

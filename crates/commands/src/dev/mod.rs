@@ -8,12 +8,12 @@
 //! is removed last.
 
 mod coordinators;
+mod demo;
 mod events;
 mod layout;
 pub(crate) mod lifeline;
 mod owners;
 mod processes;
-pub(crate) mod sample;
 mod secured;
 mod welcome;
 mod workers;
@@ -22,18 +22,22 @@ use std::time::Duration;
 
 use anyhow::Result;
 use quorate_client::{Client, Start, WatchOptions};
-use quorate_core::{Filter, Kind, Name};
+use quorate_core::{Filter, Kind};
 use quorate_platform::log;
-use tokio::time::{self, Instant, MissedTickBehavior};
+use tokio::{
+    runtime::Handle,
+    time::{self, Instant, MissedTickBehavior},
+};
 
 use self::{
     coordinators::Coordinators,
+    demo::Counts,
     events::leader,
     layout::{Features, Layout},
     lifeline::Lifeline,
     owners::Owners,
     welcome::Welcome,
-    workers::{Counts, Workers, apply_sample},
+    workers::Workers,
 };
 use crate::{
     args::{Dev, LogFormat},
@@ -49,7 +53,7 @@ use crate::{
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The timeout of a status poll.
 const POLL_TIMEOUT: Duration = Duration::from_secs(1);
-/// How often the counts of the sample network are shown.
+/// How often the counts of the demo are shown.
 const COUNT_INTERVAL: Duration = Duration::from_secs(2);
 /// How long the cluster may take to become ready.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -68,9 +72,13 @@ struct WorkerEnded<'a> {
 /// # Errors
 /// Fails if the cluster cannot start, or fails while running.
 pub(crate) async fn run(context: &Context, args: Dev) -> Result<()> {
-    let mut stop = StopSignal::install()?;
     let filter = args.logging.log.as_deref().unwrap_or(LOG_DEFAULT);
     logging::install(filter, args.logging.log_format.unwrap_or(LogFormat::Text))?;
+    if let Some(name) = &args.as_worker {
+        return demo::worker::run(context, name).await;
+    }
+
+    let mut stop = StopSignal::install()?;
     let features = Features { tls: args.tls, etcd: args.etcd };
     let layout = Layout::open(args.dir.as_deref(), args.base_port, features)?;
     let lifeline = Lifeline::hold(&layout)?;
@@ -121,8 +129,8 @@ async fn follow(
             .map_err(|error| context.explain(&error))?;
     }
     if worker_count > 0 {
+        demo::create(&client, READY_TIMEOUT).await?;
         *workers = Workers::start(worker_count, layout)?;
-        apply_sample(&client, worker_count, READY_TIMEOUT).await?;
     }
     let welcome = Welcome::new(layout, coordinators.pids(), leads, workers.pids());
     context.output.lines(&welcome.text(), &welcome)?;
@@ -130,7 +138,8 @@ async fn follow(
     let mut owners = std::pin::pin!(report_owners(context, &client));
     let mut counts = time::interval(COUNT_INTERVAL);
     counts.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut counted = None;
+    let (library, mut counted) =
+        (quorate::internal::from_raw(client.clone(), Handle::current()), None);
     let mut polls = time::interval(POLL_INTERVAL);
     polls.set_missed_tick_behavior(MissedTickBehavior::Skip);
     loop {
@@ -147,7 +156,7 @@ async fn follow(
                 }
             }
             _ = counts.tick(), if worker_count > 0 => {
-                let now = Counts::read(&client).await;
+                let now = Counts::read(&library).await;
                 if let Some(now) = now.filter(|now| counted.as_ref() != Some(now)) {
                     context.output.one(&now.line(), &now)?;
                     counted = Some(now);
@@ -159,10 +168,9 @@ async fn follow(
     }
 }
 
-/// Prints who loses and gains the sample's partitions. Returns only if the output fails.
+/// Prints who loses and gains partitions. Returns only if the output fails.
 async fn report_owners(context: &Context, client: &Client) -> Result<()> {
-    let network = Some(Name::new(sample::NETWORK)?);
-    let filter = Filter { kinds: vec![Kind::Partition], network, ..Filter::default() };
+    let filter = Filter { kinds: vec![Kind::Partition], ..Filter::default() };
     let options =
         WatchOptions { start: Start::Snapshot, filter, resync: true, ..WatchOptions::default() };
     let (mut watch, mut owners) = (client.watch(options), Owners::default());

@@ -15,6 +15,7 @@ use quorate_core::{AccountName, Area, Name, Permission, Right, Role};
 use quorate_node::config::{self, SecurityMode};
 use quorate_tls::{Authority, Purpose};
 
+use super::demo::VISITS;
 use crate::{pair::Pair, profile};
 
 /// The administrator's account.
@@ -105,15 +106,25 @@ impl Certificates {
     }
 }
 
-/// Creates the role and account that let workers run all networks.
+/// Creates the role and account that let workers serve all sets and networks, and write the counts of the demo.
 ///
 /// # Errors
 /// Fails if the cluster is unreachable or rejects the change.
 pub(super) async fn admit_workers(client: &Client, timeout: Duration) -> Result<(), Error> {
     let name = |text: &str| Name::new(text).expect("the constant is a valid name");
     let account = AccountName::new(WORKER).expect("the constant is a valid name");
-    let areas = [Area::Networks, Area::Workers, Area::Pools];
-    let permission = |area| Permission { right: Right::Write, area, names: String::new() };
+    let counts = format!("{VISITS}*");
+    let areas = [
+        (Area::Networks, ""),
+        (Area::Workers, ""),
+        (Area::Pools, ""),
+        (Area::Keys, counts.as_str()),
+    ];
+    let permission = |(area, names): (Area, &str)| Permission {
+        right: Right::Write,
+        area,
+        names: names.to_owned(),
+    };
     let role = Role { permissions: areas.map(permission).into() };
     client.put_role(&name(WORKER), role).timeout(timeout).await?;
     client.put_account(&account, [name(WORKER)]).timeout(timeout).await.map(drop)

@@ -103,7 +103,7 @@ impl Welcome {
             let _ = writeln!(text, "\netcd's v3 API: {}", self.etcd_endpoints.join(","));
         }
         if !self.workers.is_empty() {
-            text.push_str("\nWorkers run the sample network `visits`:\n\n");
+            text.push_str("\nWorkers serve the shard sets `shops` and `totals`:\n\n");
         }
         for WorkerLine { name, pid } in &self.workers {
             let _ = writeln!(text, "  worker {name}  pid {pid}");
@@ -136,12 +136,9 @@ impl Welcome {
             "quorate shards show carts",
             "quorate watch --snapshot",
         ];
-        let sample = [
-            "quorate partition list --network visits",
-            "quorate kv list networks/visits/state/count/",
-            "echo 'visit=0 product=4' | quorate network send visits parse",
-        ];
-        let more = if self.workers.is_empty() { shards } else { sample };
+        let demo =
+            ["quorate shards show shops", "quorate allocation list", "quorate connection list"];
+        let more = if self.workers.is_empty() { shards } else { demo };
         steps.extend(cluster.map(str::to_owned));
         steps.extend(self.etcdctl.iter().map(|etcdctl| format!("{etcdctl} get greeting")));
         steps.extend(more.map(str::to_owned));

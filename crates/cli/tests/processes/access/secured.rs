@@ -18,10 +18,6 @@ struct Secured {
 }
 
 impl Secured {
-    fn start() -> Self {
-        Self::start_with(&["--workers", "2"])
-    }
-
     fn start_with(args: &[&str]) -> Self {
         let cluster = Cluster::start_with(&[&["--base-port", "0", "--tls"], args].concat());
         let file = |name| cluster.dir().join("certificates").join(name).display().to_string();
@@ -48,32 +44,54 @@ impl Secured {
 
 #[test]
 #[ignore = "slow"]
+fn the_demo_runs_on_a_secured_cluster() {
+    let secured = Secured::start_with(&["--workers", "2"]);
+    secured.cluster.running.json_where(|line| line["event"] == "counted");
+    secured.stop();
+}
+
+#[test]
+#[ignore = "slow"]
 fn workers_of_a_secured_cluster_secure_their_links() {
-    let secured = Secured::start();
-    let workers = secured.json(&["worker", "list"]);
-    assert_eq!(workers.len(), 2);
-    for worker in workers {
+    let secured = Secured::start_with(&[]);
+    let file = |name| secured.cluster.dir().join("certificates").join(name);
+    let _workers = ["w1", "w2"].map(|name| {
+        let mut worker = command();
+        worker.env("QUORATE_ENDPOINTS", &secured.cluster.endpoints).args(["--ca", &secured.ca]);
+        worker.arg("--cert").arg(file("worker.pem")).arg("--key").arg(file("worker.key"));
+        Running::start(worker.args([
+            "worker",
+            "run",
+            "--sample",
+            "--listen",
+            "127.0.0.1:0",
+            "--name",
+            name,
+        ]))
+    });
+    until_blocking("both have registered", || secured.json(&["worker", "list"]).len() == 2);
+    for worker in secured.json(&["worker", "list"]) {
         assert!(worker["address"].as_str().unwrap().starts_with("https://"), "{worker}");
     }
+
+    let sample = concat!(env!("CARGO_MANIFEST_DIR"), "/../../config/networks/visits.toml");
+    secured.run(&["network", "apply", sample]).text(0);
     let owners = || -> BTreeSet<_> {
         let partitions = secured.json(&["partition", "list"]);
         partitions.iter().filter_map(|it| it["owner"].as_str().map(str::to_owned)).collect()
     };
     until_blocking("each worker has a part", || owners().len() == 2);
     // Each visit goes through all parts before it is counted.
-    let running = &secured.cluster.running;
-    let counted = |than: u64| {
-        let more = running.json_where(|line| line["visits"].as_u64().is_some_and(|it| it > than));
-        more["visits"].as_u64().unwrap()
-    };
-    counted(counted(0));
+    until_blocking("visits are counted", || {
+        !secured.json(&["kv", "list", "networks/visits/state/count/"]).is_empty()
+    });
     secured.stop();
 }
 
 #[test]
 #[ignore = "slow"]
 fn a_worker_with_a_token_has_the_names_that_its_role_allows() {
-    let secured = Secured::start();
+    let secured = Secured::start_with(&[]);
     let dir = tempfile::tempdir().unwrap();
     let file = |name: &str| dir.path().join(name).display().to_string();
     let allowed = ["--allow", "write workers:batch-*", "--allow", "read workers"];

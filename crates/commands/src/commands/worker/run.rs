@@ -1,5 +1,7 @@
 //! `worker run`: a worker that runs the components defined in its components file.
 
+mod sample;
+
 use std::fs;
 
 use anyhow::{Context as _, Result};
@@ -12,7 +14,6 @@ use crate::{
     args::{DeclaredWorker, LogFormat, WorkerPort, WorkerRun},
     bench::with_word_count,
     commands::Context,
-    dev::sample,
     failure::Failure,
     logging,
     signals::{StopSignal, ignore_hangup},

@@ -1,30 +1,20 @@
-//! The sample network that `quorate dev --workers N` runs: shop visits are parsed, joined with the
-//! products, and counted by category.
-//!
-//! A visit's content is derived from its number, so the correct counts are known: see [`expected`].
+//! The components of the sample network `config/networks/visits.toml`: shop visits are parsed, joined with the products, and
+//! counted by category.
 
 use std::time::Duration;
 
 use quorate_worker::{Components, Failure, Message, Output, Process, Record, Source};
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
-/// The network's name.
-pub(super) const NETWORK: &str = "visits";
-/// The network's definition file.
-pub(super) const SPEC: &str = include_str!("../../samples/visits.toml");
-/// The process that counts.
-pub(super) const COUNT: &str = "count";
-/// The source process of the visits.
-pub(super) const SHOP: &str = "shop";
 /// The categories of products.
-pub(super) const CATEGORIES: [&str; 4] = ["books", "games", "music", "tools"];
+const CATEGORIES: [&str; 4] = ["books", "games", "music", "tools"];
 /// How many products there are.
 const PRODUCTS: u64 = 10;
 /// The interval between two visits.
 const VISIT_EVERY: Duration = Duration::from_millis(5);
 
 /// Returns the components that the sample's processes run.
-pub(crate) fn components() -> Components {
+pub(super) fn components() -> Components {
     Components::default()
         .source("sample-shop", Shop::open)
         .process("sample-parse", || Parse)
@@ -41,17 +31,6 @@ fn category(product: u64) -> &'static str {
         _ => 3,
     };
     CATEGORIES[at]
-}
-
-/// Returns the count per category of the first `visits` visits.
-pub(super) fn expected(visits: u64) -> [u64; 4] {
-    let mut counts = [4, 3, 2, 1].map(|products| visits / PRODUCTS * products);
-    for visit in 1..=visits % PRODUCTS {
-        let of = category(visit % PRODUCTS);
-        let at = CATEGORIES.iter().position(|category| *category == of);
-        counts[at.unwrap_or(0)] += 1;
-    }
-    counts
 }
 
 /// The source, which emits one line per visit.
@@ -117,22 +96,5 @@ impl Process for Count {
         let before = output.parsed_state::<u64>()?.unwrap_or(0);
         output.save((before + 1).to_string());
         Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_right_counts_are_known() {
-        for visits in [0, 1, 7, 10, 25, 1_234] {
-            let mut counts = [0; 4];
-            for visit in 1..=visits {
-                let of = category(visit % PRODUCTS);
-                counts[CATEGORIES.iter().position(|it| *it == of).unwrap()] += 1;
-            }
-            assert_eq!(expected(visits), counts, "{visits}");
-        }
     }
 }
