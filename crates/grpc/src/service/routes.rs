@@ -105,8 +105,8 @@ pub fn routes_with(
     let pools = Pools { reader: reader.clone(), writer: writer.clone(), response_bytes_max };
     let networks = Networks { reader: reader.clone(), writer: writer.clone() };
     let loads = LoadReports::start(coordinator.clone(), tasks, shutdown.clone());
+    let heartbeats = Heartbeats::new(sessions.clone(), watches.clone(), loads.clone());
     let workers = Workers { reader: reader.clone(), writer: writer.clone(), loads };
-    let heartbeats = Heartbeats::new(sessions.clone(), watches.clone());
     let partitions = Partitions { reader: reader.clone(), writer: writer.clone(), heartbeats };
     let partitions = PartitionServiceServer::new(partitions);
     let snapshots = Snapshots::new(context, reader.clone());

@@ -147,6 +147,12 @@ impl Encoder {
         {
             return self.at(Slot::Field(&amounts)).visit_map(object);
         }
+        if Shape::of(message) == Shape::AmountsOrNames
+            && let Some(amounts) = message.get_field_by_name("amounts")
+            && let Some(units) = message.get_field_by_name("units")
+        {
+            return self.amounts_or_names(&amounts, &units, object);
+        }
 
         let mut set = Vec::new();
         while let Some(name) = object.next_key::<String>()? {
@@ -158,20 +164,45 @@ impl Encoder {
 
     fn entries<'de, A: MapAccess<'de>>(
         &mut self,
-        field: &FieldDescriptor,
-        entry: &MessageDescriptor,
+        map: &FieldDescriptor,
         mut object: A,
     ) -> Result<(), A::Error> {
-        let key_number = entry.map_entry_key_field().number();
-        let value = entry.map_entry_value_field();
         while let Some(key) = object.next_key::<String>()? {
-            let written = self.nested(field, |encoder| {
-                encoding::string::encode(key_number, &key, &mut encoder.encoded);
-                object.next_value_seed(encoder.at(Slot::Field(&value)))
-            });
-            written.inspect_err(|_| self.within(&key))?;
+            self.entry(map, &key, |value| object.next_value_seed(value))?;
         }
         Ok(())
+    }
+
+    /// Encodes each member as an entry of the map `units` if it is a list, and otherwise of `amounts`.
+    fn amounts_or_names<'de, A: MapAccess<'de>>(
+        &mut self,
+        amounts: &FieldDescriptor,
+        units: &FieldDescriptor,
+        mut object: A,
+    ) -> Result<(), A::Error> {
+        while let Some((key, text)) = object.next_entry::<String, Box<RawValue>>()? {
+            let map = if text.get().starts_with('[') { units } else { amounts };
+            let mut json = serde_json::Deserializer::from_str(text.get());
+            self.entry(map, &key, |value| value.deserialize(&mut json))
+                .map_err(<A::Error as de::Error>::custom)?;
+        }
+        Ok(())
+    }
+
+    /// Encodes an entry of a map, whose value `read` parses.
+    fn entry<E: de::Error>(
+        &mut self,
+        map: &FieldDescriptor,
+        key: &String,
+        read: impl FnOnce(Next<'_>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let Kind::Message(entry) = map.kind() else { return self.mismatch(Slot::Field(map)) };
+        let written = self.nested(map, |encoder| {
+            let key_number = entry.map_entry_key_field().number();
+            encoding::string::encode(key_number, key, &mut encoder.encoded);
+            read(encoder.at(Slot::Field(&entry.map_entry_value_field())))
+        });
+        written.inspect_err(|_| self.within(key))
     }
 
     /// Encodes a message whose field `json` holds the next value as text.
@@ -248,6 +279,15 @@ impl<'de> Visitor<'de> for Next<'_> {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<(), A::Error> {
         let Self { encoder, slot } = self;
+        if let Slot::Field(field) = slot
+            && let Kind::Message(message) = field.kind()
+            && Shape::of(&message) == Shape::Names
+            && let Some(names) = message.get_field_by_name("names")
+        {
+            return encoder
+                .nested(field, |encoder| encoder.at(Slot::Field(&names)).visit_seq(items));
+        }
+
         let field = match slot {
             Slot::Field(field) if field.is_list() => field,
             _ => return encoder.mismatch(slot),
@@ -268,7 +308,7 @@ impl<'de> Visitor<'de> for Next<'_> {
             Slot::Field(field) | Slot::Item(field) | Slot::Base64(field) => field,
         };
         match field.kind() {
-            Kind::Message(entry) if field.is_map() => encoder.entries(field, &entry, object),
+            Kind::Message(_) if field.is_map() => encoder.entries(field, object),
             Kind::Message(message) if !matches!(Shape::of(&message), Shape::Id | Shape::Resume) => {
                 encoder.nested(field, |encoder| encoder.members(&message, object))
             }
@@ -338,6 +378,10 @@ fn message_with(slot: Slot<'_>, json: Value) -> Result<DynamicMessage, ConvertEr
         Slot::Root(message) => return shorthand(message, json),
         Slot::Base64(field) => (field, from_base64(&json)?),
         Slot::Field(field) if field.is_map() => return Err(type_error("an object")),
+        // Units such as GPUs are often numbered.
+        Slot::Item(field) if json.is_u64() && Shape::of(field.parent_message()) == Shape::Names => {
+            (field, Field::String(json.to_string()))
+        }
         Slot::Field(field) | Slot::Item(field) => {
             (field, single(field.name(), &field.kind(), json)?)
         }

@@ -43,6 +43,8 @@ pub(super) fn message(message: &DynamicMessage) -> Result<Value, ConvertError> {
             return Ok(format!("{}.{}", id.restore, id.revision).into());
         }
         Shape::Amounts => return field(message, "amounts"),
+        Shape::Names => return field(message, "names"),
+        Shape::AmountsOrNames => return amounts_or_names(message),
         Shape::Document => {
             let document = serde_json::from_str(&typed::<v1::NetworkOptions>(message)?.json);
             return document.map_err(|error| ConvertError::new("", error.to_string()));
@@ -60,6 +62,13 @@ pub(super) fn message(message: &DynamicMessage) -> Result<Value, ConvertError> {
         "OwnedShard" => owned_shard(message),
         _ => fields(message),
     }
+}
+
+fn amounts_or_names(message: &DynamicMessage) -> Result<Value, ConvertError> {
+    let resources: v1::WorkerResources = typed(message)?;
+    let amounts = resources.amounts.into_iter().map(|(name, amount)| (name, json!(amount)));
+    let units = resources.units.into_iter().map(|(name, units)| (name, json!(units.names)));
+    Ok(amounts.chain(units).collect::<Object>().into())
 }
 
 /// A shard has either a name or a number, and 0 would look like a number.

@@ -27,6 +27,7 @@ pub(super) fn shorthand(
         (Shape::Key | Shape::Selector, Value::String(key)) => {
             message.set_field_by_name("key", Field::Bytes(key.into()));
         }
+        (Shape::Names, _) => return Err(type_error("a list of names, such as [\"0\", \"1\"]")),
         _ => return Err(type_error("an object")),
     }
     Ok(message)

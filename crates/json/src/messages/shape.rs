@@ -13,6 +13,10 @@ pub(super) enum Shape {
     Resume,
     /// Amounts by resource.
     Amounts,
+    /// The list in its field `names`.
+    Names,
+    /// For each resource, an amount or a list of names.
+    AmountsOrNames,
     /// A key object, or a string as shorthand for an entry's key.
     Key,
     /// A selector object, or a string as shorthand for one entry.
@@ -27,6 +31,8 @@ impl Shape {
             "SessionId" | "Epoch" => Self::Id,
             "ResumeToken" => Self::Resume,
             "Resources" => Self::Amounts,
+            "UnitNames" => Self::Names,
+            "WorkerResources" => Self::AmountsOrNames,
             "Key" => Self::Key,
             "Selector" => Self::Selector,
             "NetworkOptions" => Self::Document,

@@ -52,6 +52,28 @@ fn a_key_is_a_word() {
 }
 
 #[test]
+fn a_workers_resources_are_one_object_of_amounts_and_lists_of_names() {
+    let json = json!({ "resources": { "gpu": [0, "b"], "memory_bytes": 64 } });
+    let parsed: v1::HeartbeatRequest =
+        request("partition/heartbeat", &json).unwrap().transcode_to().unwrap();
+    let resources = parsed.resources.unwrap();
+    assert_eq!(resources.amounts, [("memory_bytes".to_owned(), 64)].into());
+    assert_eq!(resources.units["gpu"].names, ["0", "b"]);
+
+    let error = |gpu| refused("partition/heartbeat", &json!({ "resources": { "gpu": gpu } }));
+    assert_eq!(error(json!(["0", true])), "resources.gpu.[1]: must be text");
+    assert!(error(json!(-1)).starts_with("resources.gpu: must be a whole number"));
+}
+
+#[test]
+fn named_units_are_a_list_or_an_object_with_that_list() {
+    let create = |gpu| request("pool/create", &json!({ "units": { "gpu": gpu } }));
+    assert_eq!(create(json!(["a", "b"])).unwrap(), create(json!({ "names": ["a", "b"] })).unwrap());
+    let error = create(json!(2)).unwrap_err().to_string();
+    assert_eq!(error, "units.gpu: must be a list of names, such as [\"0\", \"1\"]");
+}
+
+#[test]
 fn what_does_not_fit_is_named() {
     let error = refused("store/put", &json!({ "key": "a", "valeu": "b" }));
     assert!(error.starts_with("valeu: there is no such field; there are: key, value, "), "{error}");
@@ -178,6 +200,10 @@ fn any_message(descriptor: &MessageDescriptor, draw: &mut Draw, depth: u32) -> D
             any_value(&field, draw, depth - 1)
         };
         message.set_field(&field, found);
+        // One object cannot have a resource as both.
+        if shape::Shape::of(descriptor) == shape::Shape::AmountsOrNames {
+            break;
+        }
     }
     message
 }
@@ -193,6 +219,7 @@ fn any_value(field: &FieldDescriptor, draw: &mut Draw, depth: u32) -> Field {
         Kind::Uint64 => Field::U64(draw.below(u64::MAX)),
         Kind::Int32 => Field::I32(draw.below(1 << 31)),
         Kind::Int64 => Field::I64(draw.below(1 << 63)),
+        Kind::Double => Field::F64(f64::from(draw.below::<u32>(1 << 20)) / 8.0),
         Kind::String => Field::String(any_text(draw)),
         Kind::Bytes => Field::Bytes(vec![draw.below(256); draw.below(3)].into()),
         Kind::Enum(kind) => {

@@ -50,6 +50,22 @@ pub fn record_value(key: &Key, record: &Record) -> Value {
             "initial_count": (!set.is_named).then_some(set.initial_count),
             "resized": set.is_resized,
             "options": set.ownership,
+            "needs": amounts(&set.needs),
+            "requires": set.requires,
+            "pool": set.pool,
+            "tenant": set.tenant,
+        }),
+        TypedRecord::PartitionNeeds(_, own) => {
+            json!({ "partition": text, "needs": own.needs, "requires": own.requires })
+        }
+        TypedRecord::Edge(id, edge) => id.map_or(Value::Null, |id| link::edge(&id, edge)),
+        TypedRecord::Holding(_, holding) => json!({
+            "partition": text,
+            "worker": holding.worker,
+            "pool_units": holding.pool_units,
+            "worker_units": holding.worker_units,
+            "outdated": holding.is_outdated,
+            "revoked_until_ms": holding.revoked_until_ms,
         }),
         TypedRecord::Described(_, described) => {
             json!({ "network": text, "partitions": described.count, "shares": described.shares })

@@ -28,6 +28,7 @@ pub(crate) fn route(route: &Route) -> Value {
         "initial_shard_count": route.initial_shard_count,
         "named": route.is_named,
         "name": route.is_named.then(|| route.partition.name()),
+        "units": route.units,
     })
 }
 

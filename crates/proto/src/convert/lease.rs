@@ -1,30 +1,13 @@
 //! Leases, named units and changes of pools.
 
-use std::collections::BTreeMap;
+use quorate_core::{AllocationStatus, Job, PoolChange, PoolUnits, RevocationCause, TenantChange};
 
-use quorate_core::{
-    AllocationStatus, Job, Name, PoolChange, PoolUnits, RevocationCause, TenantChange,
-    internal::lease::Units,
+use super::{
+    ConvertError, Within, decode_enum, name,
+    needs::{amounts, by_name, by_text, read_amounts, read_units, unit_names},
+    record::resources,
 };
-
-use super::{ConvertError, Within, decode_enum, name, record::resources};
 use crate::v1;
-
-fn by_text<T, U>(map: &BTreeMap<Name, T>, value: impl Fn(&T) -> U) -> BTreeMap<String, U> {
-    map.iter().map(|(name, it)| (name.to_string(), value(it))).collect()
-}
-
-fn by_name<T, U>(
-    map: BTreeMap<String, T>,
-    field: &str,
-    value: impl Fn(T) -> U,
-) -> Result<BTreeMap<Name, U>, ConvertError> {
-    map.into_iter().map(|(text, it)| Ok((name(&text, field)?, value(it)))).collect()
-}
-
-fn unit_names(units: &Units) -> BTreeMap<String, v1::UnitNames> {
-    by_text(units, |names| v1::UnitNames { names: names.clone() })
-}
 
 impl From<&AllocationStatus> for v1::AllocationStatus {
     fn from(status: &AllocationStatus) -> Self {
@@ -60,7 +43,7 @@ impl TryFrom<v1::AllocationStatus> for AllocationStatus {
     fn try_from(message: v1::AllocationStatus) -> Result<Self, ConvertError> {
         let mut status = Self::default();
         status.leased = resources(message.leased, "leased")?;
-        status.units = by_name(message.units, "units", |it| it.names)?;
+        status.units = read_units(message.units, "units")?;
         status.job = message.job.map(Into::into);
         if message.cause != 0 {
             status.cause =
@@ -81,7 +64,7 @@ impl TryFrom<v1::PoolUnits> for PoolUnits {
 
     fn try_from(message: v1::PoolUnits) -> Result<Self, ConvertError> {
         let mut pool = Self::default();
-        pool.units = by_name(message.units, "units", |it| it.names)?;
+        pool.units = read_units(message.units, "units")?;
         Ok(pool)
     }
 }
@@ -91,7 +74,7 @@ impl From<&PoolChange> for v1::ChangePoolRequest {
     fn from(change: &PoolChange) -> Self {
         let tenant = |it: &TenantChange| v1::TenantChange {
             weight: it.weight,
-            guarantee: by_text(&it.guarantee, |amount| *amount),
+            guarantee: amounts(&it.guarantee),
             limit: it
                 .limit
                 .iter()
@@ -106,7 +89,7 @@ impl From<&PoolChange> for v1::ChangePoolRequest {
             priority: it.priority,
         };
         Self {
-            capacity: by_text(&change.capacity, |amount| *amount),
+            capacity: amounts(&change.capacity),
             units: unit_names(&change.units),
             tenants: by_text(&change.tenants, tenant),
             removed_tenants: change.removed_tenants.iter().map(ToString::to_string).collect(),
@@ -124,8 +107,8 @@ impl TryFrom<v1::ChangePoolRequest> for PoolChange {
 
     fn try_from(message: v1::ChangePoolRequest) -> Result<Self, ConvertError> {
         let mut change = Self::default();
-        change.capacity = by_name(message.capacity, "capacity", |it| it)?;
-        change.units = by_name(message.units, "units", |it| it.names)?;
+        change.capacity = read_amounts(message.capacity, "capacity")?;
+        change.units = read_units(message.units, "units")?;
         for (tenant, it) in by_name(message.tenants, "tenants", |it| it)? {
             let read = read_tenant(it).within(&format!("tenants[{tenant}]"))?;
             change.tenants.insert(tenant, read);
@@ -144,7 +127,7 @@ impl TryFrom<v1::ChangePoolRequest> for PoolChange {
 fn read_tenant(message: v1::TenantChange) -> Result<TenantChange, ConvertError> {
     let mut change = TenantChange::default();
     (change.weight, change.priority) = (message.weight, message.priority);
-    change.guarantee = by_name(message.guarantee, "guarantee", |it| it)?;
+    change.guarantee = read_amounts(message.guarantee, "guarantee")?;
     change.limit = by_name(message.limit, "limit", Some)?;
     for resource in &message.unlimited {
         if change.limit.insert(name(resource, "unlimited")?, None).flatten().is_some() {

@@ -13,6 +13,7 @@ pub mod header;
 pub mod key;
 mod lease;
 mod link;
+pub mod needs;
 pub mod network;
 pub mod plan;
 pub mod pool;
@@ -110,12 +111,13 @@ pub(crate) fn each<T, U>(
 }
 
 /// Parses an optional name. An empty string means `None`.
-pub(crate) fn optional_name(text: &str, field: &str) -> Result<Option<Name>, ConvertError> {
+pub fn optional_name(text: &str, field: &str) -> Result<Option<Name>, ConvertError> {
     if text.is_empty() { Ok(None) } else { name(text, field).map(Some) }
 }
 
 /// Encodes an optional name. `None` becomes an empty string.
-pub(crate) fn name_or_empty(name: Option<&Name>) -> String {
+#[must_use]
+pub fn name_or_empty(name: Option<&Name>) -> String {
     name.map(|name| name.as_str().to_owned()).unwrap_or_default()
 }
 

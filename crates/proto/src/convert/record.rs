@@ -115,6 +115,11 @@ fn value(key: &Key, record: &Record) -> v1::record::Value {
         TypedRecord::Load(_, load) => Value::Load(v1::Load { load_ppm: load.load_ppm }),
         TypedRecord::Throughput(_, throughput) => Value::Throughput(throughput.into()),
         TypedRecord::Set(_, set) => Value::Set(set.into()),
+        TypedRecord::PartitionNeeds(_, own) => Value::PartitionNeeds(own.into()),
+        TypedRecord::Edge(id, edge) => {
+            id.map_or_else(none, |id| Value::Edge(link::edge_message(&id, edge)))
+        }
+        TypedRecord::Holding(_, holding) => Value::Holding(holding.into()),
         TypedRecord::Described(_, described) => Value::Described(v1::DescribedPartitions {
             count: described.count,
             shares: described.shares.clone(),
@@ -216,7 +221,12 @@ fn read_value(
         Value::Throughput(throughput) => {
             Record::Throughput(Arc::new(throughput.try_into().within("throughput")?))
         }
-        Value::Set(set) => Record::Set(Arc::new(set.into())),
+        Value::Set(set) => Record::Set(Arc::new(set.try_into().within("set")?)),
+        Value::PartitionNeeds(own) => {
+            Record::PartitionNeeds(Arc::new(own.try_into().within("partition_needs")?))
+        }
+        Value::Edge(edge) => Record::Edge(Arc::new(link::read_edge(&edge))),
+        Value::Holding(holding) => Record::Holding(Arc::new(holding.try_into().within("holding")?)),
         Value::Described(v1::DescribedPartitions { count, shares }) => {
             Record::Described(Arc::new(DescribedPartitions { count, shares }))
         }

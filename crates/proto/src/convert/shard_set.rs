@@ -2,6 +2,7 @@
 
 use quorate_core::{Set, ShardSetOptions};
 
+use super::{ConvertError, name_or_empty, needs::read_amounts, optional_name};
 use crate::v1;
 
 impl From<&ShardSetOptions> for v1::ShardSetOptions {
@@ -37,12 +38,18 @@ impl From<&Set> for v1::Set {
             warm_up_ms: set.ownership.warm_up_ms,
             release_deadline_ms: set.ownership.release_deadline_ms,
             standbys: set.ownership.standbys,
+            needs: v1::Resources::from(&set.needs).amounts,
+            requires: set.requires.clone(),
+            pool: name_or_empty(set.pool.as_ref()),
+            tenant: name_or_empty(set.tenant.as_ref()),
         }
     }
 }
 
-impl From<v1::Set> for Set {
-    fn from(message: v1::Set) -> Self {
+impl TryFrom<v1::Set> for Set {
+    type Error = ConvertError;
+
+    fn try_from(message: v1::Set) -> Result<Self, ConvertError> {
         let mut set = Self::default();
         set.is_named = message.named;
         set.initial_count = message.initial_count;
@@ -52,6 +59,10 @@ impl From<v1::Set> for Set {
         set.ownership.warm_up_ms = message.warm_up_ms;
         set.ownership.release_deadline_ms = message.release_deadline_ms;
         set.ownership.standbys = message.standbys;
-        set
+        set.needs = read_amounts(message.needs, "needs")?.into_iter().collect();
+        set.requires = message.requires;
+        set.pool = optional_name(&message.pool, "pool")?;
+        set.tenant = optional_name(&message.tenant, "tenant")?;
+        Ok(set)
     }
 }

@@ -7,7 +7,9 @@ use quorate_core::{
 };
 
 use super::{
-    ConvertError, Within, connection, decode_enum, each, name, name_or_empty, optional_name, pool,
+    ConvertError, Within, connection, decode_enum, each, name, name_or_empty,
+    needs::{read_units, unit_names},
+    optional_name, pool,
     replicas::{read_standby, standby_message},
     required,
     write::partition_id,
@@ -35,6 +37,7 @@ impl From<&Route> for v1::Route {
             initial_shard_count: route.initial_shard_count,
             named: route.is_named,
             name: if route.is_named { route.partition.name().into() } else { String::new() },
+            units: unit_names(&route.units),
         }
     }
 }
@@ -59,6 +62,7 @@ impl TryFrom<v1::Route> for Route {
         route.shard_count = message.shard_count;
         route.initial_shard_count = message.initial_shard_count;
         route.is_named = message.named;
+        route.units = read_units(message.units, "units")?;
         Ok(route)
     }
 }
@@ -115,7 +119,7 @@ impl TryFrom<v1::Path> for Path {
     type Error = ConvertError;
 
     fn try_from(message: v1::Path) -> Result<Self, ConvertError> {
-        let mut path = pending_path(connection::connection_id(&message.connection, "connection")?);
+        let mut path = pending_path(connection::path_id(&message.connection, "connection")?);
         path.sender = read_endpoint(message.sender).within("sender")?;
         path.receiver = read_endpoint(message.receiver).within("receiver")?;
         path.state = connection::state(message.state).within("state")?;

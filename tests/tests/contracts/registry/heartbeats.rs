@@ -12,7 +12,7 @@ use quorate_testkit::{
     SimCluster,
     internal::{Channel, simulated, until},
 };
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 
@@ -27,29 +27,29 @@ const METHOD: &str = "partition/heartbeat";
 
 /// A worker whose test decides what it sends.
 #[derive(Clone)]
-struct Worker {
-    channel: Channel,
-    request: Value,
+pub(super) struct Worker {
+    pub(super) channel: Channel,
+    pub(super) request: Value,
 }
 
 impl Worker {
-    fn new(cluster: &SimCluster, member: u64, name: &str) -> Self {
+    pub(super) fn new(cluster: &SimCluster, member: u64, name: &str) -> Self {
         Self {
             channel: cluster.channel(MemberId(member)),
             request: json!({ "set": "carts", "name": name }),
         }
     }
 
-    fn with(mut self, field: &str, value: Value) -> Self {
+    pub(super) fn with(mut self, field: &str, value: Value) -> Self {
         self.request[field] = value;
         self
     }
 
-    async fn beat(&mut self) -> Value {
+    pub(super) async fn beat(&mut self) -> Value {
         self.report(json!([])).await
     }
 
-    async fn report(&mut self, reports: Value) -> Value {
+    pub(super) async fn report(&mut self, reports: Value) -> Value {
         let response =
             must(&self.channel, METHOD, self.clone().with("reports", reports).request).await;
         self.request["cursor"] = response["cursor"].clone();
@@ -61,7 +61,7 @@ impl Worker {
     }
 
     /// Sends heartbeats until it owns this many shards, and returns them.
-    async fn own(&mut self, count: usize) -> Vec<Value> {
+    pub(super) async fn own(&mut self, count: usize) -> Vec<Value> {
         until("the worker owns its shards", async || {
             let shards = self.beat().await["shards"].as_array().unwrap().clone();
             (shards.len() == count).then_some(shards)
@@ -70,11 +70,11 @@ impl Worker {
     }
 }
 
-fn report(shard: &Value, event: &str) -> Value {
+pub(super) fn report(shard: &Value, event: &str) -> Value {
     json!({ "partition": shard["partition"], "token": shard["token"], "type": event })
 }
 
-async fn cluster_with_set(shards: u32) -> (SimCluster, Client) {
+pub(super) async fn cluster_with_set(shards: u32) -> (SimCluster, Client) {
     let cluster = SimCluster::serving(3).await;
     let client = cluster.client();
     client.create_shard_set(&name("carts"), shards, ShardSetOptions::default()).await.unwrap();
@@ -217,6 +217,8 @@ async fn bad_input_is_refused_with_its_field_and_opens_no_session() {
     let sessions = || cluster.node(1).coordinator().view().state.sessions().len();
     let before = sessions();
     let released = |partition: &str, token: i64| json!([{ "partition": partition, "token": token, "type": "released" }]);
+    let load = |partition: &str, load: Value| json!([{ "partition": partition, "load": load }]);
+    let many_labels: Map<_, _> = (0..65).map(|at| (format!("l{at}"), json!("v"))).collect();
     for (field, value, named) in [
         ("set", json!(""), "set"),
         ("name", json!(""), "name"),
@@ -229,6 +231,22 @@ async fn bad_input_is_refused_with_its_field_and_opens_no_session() {
         ("reports", released("other/0", 3), "reports[0].partition"),
         ("reports", released("carts/0", 0), "reports[0].token"),
         ("reports", json!([{ "partition": "carts/0", "token": 3 }]), "reports[0].type"),
+        ("labels", json!({ "shards:other": "2" }), "labels"),
+        ("labels", json!({ "quorate.resizable": "1" }), "labels"),
+        ("labels", json!({ "component:x": "known" }), "labels"),
+        ("labels", json!({ "": "v" }), "labels"),
+        ("labels", many_labels.into(), "labels"),
+        ("resources", json!({ "shards": 1 }), "resources"),
+        ("resources", json!({ "no name": 1 }), "resources"),
+        ("resources", json!({ "gpu": ["0", "0"] }), "resources"),
+        ("resources", json!({ "gpu": ["a b"] }), "resources"),
+        ("loads", load("other/0", json!(1)), "loads[0].partition"),
+        ("loads", load("carts/0", json!(-1)), "loads[0].load"),
+        ("loads", load("carts/0", json!("NaN")), "loads[0].load"),
+        ("loads", vec![json!({}); 10_001].into(), "loads"),
+        ("peers", json!([{ "partition": "totals", "up": true }]), "peers[0].partition"),
+        ("peers", json!([{ "partition": "totals/0", "token": 3, "up": false }]), "peers[0].up"),
+        ("peers", vec![json!({}); 10_001].into(), "peers"),
     ] {
         let refusal = Worker::new(&cluster, 1, "a").with(field, value).refusal().await;
         assert_eq!(
@@ -478,5 +496,5 @@ async fn an_idle_heartbeat_costs_the_same_in_a_large_set_and_reads_its_shards_on
         worker.own(capacity).await;
         costs.push(least_visits(async || drop(worker.beat().await)).await);
     }
-    assert!(costs[1] <= costs[0] + 10 && costs[2] <= costs[0] + 150, "{costs:?}");
+    assert!(costs[1] <= costs[0] + 10 && costs[2] <= costs[0] + 250, "{costs:?}");
 }

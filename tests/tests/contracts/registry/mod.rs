@@ -1,5 +1,6 @@
 //! The partition registry: workers, ownership and placement.
 
+mod heartbeat_records;
 mod heartbeats;
 mod ownership;
 mod shaping;

@@ -3,7 +3,7 @@
 use quorate_core::{
     Command, Key, KeyRange, LinkReport, Need, PartitionId, Reason, Rejection,
     internal::{
-        link::LinkCommand,
+        link::{LinkCommand, skipped_link_reports},
         policy::{Continuity, PolicyCommand, Share, continuity, share_of},
         status::{Abilities, Report},
     },
@@ -11,13 +11,14 @@ use quorate_core::{
 use quorate_proto::{
     ConvertError, ErrorDetails,
     convert::{
-        self,
+        self, Header,
         write::{partition_id, required_epoch, required_session},
     },
     v1::{self, ReportType, ShareState, holder_service_server::HolderService},
 };
 use tonic::{Request, Response, Status, async_trait};
 
+use super::peers::{self, SKIPPED_MAX};
 use crate::service::call::{
     caller::{Caller, owns_sessions},
     read::Reader,
@@ -62,8 +63,35 @@ impl HolderService for Holders {
         let reports = request.reports.into_iter().enumerate().map(|(at, it)| {
             LinkReport::try_from(it).map_err(|error| error.within(&format!("reports[{at}]")))
         });
-        let command = LinkCommand::Report(session, reports.collect::<Result<_, _>>()?);
-        self.commit(Command::Link(command), request.context, caller).await
+        let reports: Vec<_> = reports.collect::<Result<_, _>>()?;
+        let command = Command::Link(LinkCommand::Report(session, reports.clone()));
+        let sender = Sender::new(request.context, &command, caller)?;
+
+        let mut skipped = skipped_link_reports(&self.writer.newest(&sender).await?.state, &reports);
+        skipped.truncate(SKIPPED_MAX);
+        let (header, _) = self.writer.commit(command, &sender).await?;
+        Ok(applied(header, skipped))
+    }
+
+    async fn report_peers(&self, request: Request<v1::ReportPeersRequest>) -> Applied {
+        let (request, caller) = self.writer.open(request);
+        let session = required_session(request.session, "session")?;
+        let reports = peers::parse(&request.peers)?;
+        let sender = Sender::new(request.context, &(session, &reports), caller)?;
+
+        let (view, mut header) = self.writer.basis(&sender, &[]).await?;
+        owns_sessions(&sender.caller.identity, &view.state, &[session])?;
+        if !view.state.is_alive(session) {
+            let message = format!("there is no session {session}, or it has ended");
+            return Err(ErrorDetails::from(Rejection::new(Reason::SessionExpired, message)).into());
+        }
+        let news = peers::news(&view.state, session, &reports).map_err(ErrorDetails::from)?;
+        drop(view);
+
+        if let Some(command) = news.command {
+            header = self.writer.commit(command, &sender).await?.0;
+        }
+        Ok(applied(header, news.skipped))
     }
 
     async fn stop(&self, request: Request<v1::StopRequest>) -> Applied {
@@ -140,10 +168,13 @@ impl Holders {
         caller: Caller,
     ) -> Applied {
         let sender = Sender::new(context, &command, caller)?;
-        Ok(Response::new(v1::HolderResponse {
-            header: Some(self.writer.commit(command, &sender).await?.0.into()),
-        }))
+        let (header, _) = self.writer.commit(command, &sender).await?;
+        Ok(applied(header, Vec::new()))
     }
+}
+
+fn applied(header: Header, skipped: Vec<String>) -> Response<v1::HolderResponse> {
+    Response::new(v1::HolderResponse { header: Some(header.into()), skipped })
 }
 
 fn report(at: usize, message: v1::PartitionReport) -> Result<(PartitionId, Report), ConvertError> {

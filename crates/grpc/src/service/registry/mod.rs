@@ -6,6 +6,7 @@ pub(crate) mod load_reports;
 pub(crate) mod network;
 pub(crate) mod ownership;
 pub(crate) mod partitions;
+mod peers;
 mod placement;
 mod shard_names;
 pub(crate) mod shard_sets;

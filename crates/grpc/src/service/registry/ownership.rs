@@ -1,7 +1,9 @@
 //! `OwnershipService`: cordons, pins, warm-up, holds and observed loads.
 
+use std::slice;
+
 use quorate_core::{
-    Command, PartitionId, Reply,
+    Command, Key, KeyRange, Name, Need, PartitionId, Reason, Rejection, Reply, Right, State,
     internal::{
         policy::PolicyCommand,
         room::{safe_cordon, without_room},
@@ -10,7 +12,7 @@ use quorate_core::{
 use quorate_proto::{
     ConvertError, ErrorDetails,
     convert::{
-        self,
+        self, Header,
         write::{partition_id, required_session},
     },
     v1::{self, ownership_service_server::OwnershipService},
@@ -51,7 +53,7 @@ impl OwnershipService for Policies {
         if !request.force {
             command = safe_cordon(&view.state, &name).map_err(ErrorDetails::from)?;
         }
-        let count = without_room(&view.state, &name);
+        let count = without_room(&view.state, slice::from_ref(&name));
         drop(view);
         self.send(command, &sender, Some(count)).await
     }
@@ -61,12 +63,17 @@ impl OwnershipService for Policies {
         let name = convert::name(&request.name, "name")?;
         let command = PolicyCommand::DrainServing(name.clone());
         let sender = Sender::new(request.context, &Command::Policy(command.clone()), caller)?;
-        let count = without_room(&before_drain(&self.writer, &sender, &name).await?.state, &name);
+        let view = before_drain(&self.writer, &sender, &name).await?;
+        let count = without_room(&view.state, slice::from_ref(&name));
+        drop(view);
         self.send(command, &sender, Some(count)).await
     }
 
     async fn pin(&self, request: Request<v1::PinRequest>) -> Changed {
         let (request, caller) = self.writer.open(request);
+        if request.alone {
+            return self.pin_alone(request, caller).await;
+        }
         let ids = partitions(&request.partitions)?;
         let command = match (request.unpin, request.worker.as_str()) {
             (true, "") => PolicyCommand::Unpin(ids),
@@ -113,6 +120,35 @@ impl OwnershipService for Policies {
 }
 
 impl Policies {
+    async fn pin_alone(&self, request: v1::PinRequest, caller: Caller) -> Changed {
+        if request.unpin {
+            return Err(ConvertError::new("alone", "must be false with unpin").into());
+        }
+        let Ok([id]) = <[PartitionId; 1]>::try_from(partitions(&request.partitions)?) else {
+            return Err(ConvertError::new("partitions", "must be exactly one with alone").into());
+        };
+        let named = convert::optional_name(&request.worker, "worker")?;
+        let sender = Sender::new(request.context, &("pin alone", &id, &named), caller)?;
+
+        let worker = match named {
+            Some(worker) => worker,
+            None => {
+                let need = Need::new(Right::Admin, KeyRange::Single(Key::partition(&id)));
+                let (view, header) = self.writer.basis(&sender, &[need]).await?;
+                // A retry gets the outcome of its first attempt, also if the partition has lost its owner since.
+                if let Some(kept) = sender.kept(&view.state) {
+                    return response(
+                        header,
+                        &kept.result.clone().map_err(ErrorDetails::from)?,
+                        None,
+                    );
+                }
+                owner_of(&view.state, &id).map_err(ErrorDetails::from)?
+            }
+        };
+        self.send(PolicyCommand::PinAlone(id, worker), &sender, None).await
+    }
+
     async fn commit(
         &self,
         command: PolicyCommand,
@@ -130,12 +166,23 @@ impl Policies {
         without_room: Option<u32>,
     ) -> Changed {
         let (header, reply) = self.writer.commit(Command::Policy(command), sender).await?;
-        let Reply::Changed { changed } = reply else { return Err(wrong_reply(&reply)) };
-        let mut response = v1::OwnershipResponse::default();
-        (response.header, response.changed) = (Some(header.into()), changed);
-        response.without_room = without_room;
-        Ok(Response::new(response))
+        response(header, &reply, without_room)
     }
+}
+
+fn response(header: Header, reply: &Reply, without_room: Option<u32>) -> Changed {
+    let Reply::Changed { changed } = *reply else { return Err(wrong_reply(reply)) };
+    Ok(Response::new(v1::OwnershipResponse { header: Some(header.into()), changed, without_room }))
+}
+
+fn owner_of(state: &State, id: &PartitionId) -> Result<Name, Rejection> {
+    let Some(partition) = state.partition(id) else {
+        return Err(Rejection::new(Reason::NotFound, format!("there is no partition {id}")));
+    };
+    partition.owner.as_ref().map(|owner| owner.worker.clone()).ok_or_else(|| {
+        let message = format!("partition {id} has no owner, so name the worker to pin it to");
+        Rejection { field: "worker".into(), ..Rejection::new(Reason::PreconditionFailed, message) }
+    })
 }
 
 fn partitions(texts: &[String]) -> Result<Vec<PartitionId>, ConvertError> {

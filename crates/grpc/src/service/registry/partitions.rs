@@ -2,7 +2,8 @@
 
 use quorate_control::{controller::balancer::MovePlan, planner::PLANS_MAX};
 use quorate_core::{
-    Command, Key, KeyRange, Kind, Need, Reply, Right, internal::Visible,
+    Command, Key, KeyRange, Kind, Need, Reply, Right,
+    internal::{Visible, link::LinkCommand},
     store::rejection::Reason::StalePlan,
 };
 use quorate_proto::{
@@ -107,6 +108,20 @@ impl PartitionService for Partitions {
         request: Request<v1::SyncShardsRequest>,
     ) -> Result<Response<v1::ChangeShardsResponse>, Status> {
         self.sync_names(request).await.map(Response::new)
+    }
+
+    async fn connect_shards(
+        &self,
+        request: Request<v1::ConnectShardsRequest>,
+    ) -> Result<Response<v1::ConnectShardsResponse>, Status> {
+        self.change_edge(request, LinkCommand::Connect).await.map(Response::new)
+    }
+
+    async fn disconnect_shards(
+        &self,
+        request: Request<v1::ConnectShardsRequest>,
+    ) -> Result<Response<v1::ConnectShardsResponse>, Status> {
+        self.change_edge(request, LinkCommand::Disconnect).await.map(Response::new)
     }
 
     async fn list_routes(

@@ -1,9 +1,10 @@
 //! The calls of `PartitionService` that manage shard sets. `quorate_core` knows how a set is stored.
 
 use quorate_core::{
-    Command, Filter, KeyRange, Kind, Name, Reason, RecordValue as _, Rejection, Reply, Right,
-    SetCommand, ShardSetOptions, Stamp, State, apply,
+    Command, EdgeEnd, EdgeId, Filter, KeyRange, Kind, Name, Reason, RecordValue as _, Rejection,
+    Reply, Right, SetCommand, ShardSetOptions, Stamp, State, apply,
     internal::{
+        link::{LinkCommand, edges_from},
         policy::PolicyCommand,
         shard_set::{ShardSet, WITH_SETS, check_no_remnant, create, has_options, options_of},
         view::{Rows, View},
@@ -13,7 +14,11 @@ use quorate_core::{
 use quorate_platform::task::run_blocking;
 use quorate_proto::{
     ConvertError, ErrorDetails,
-    convert::{self, Header},
+    convert::{
+        self, Header, name_or_empty,
+        needs::{amounts, read_amounts},
+        optional_name,
+    },
     v1,
 };
 use quorate_replica::{outcome::Freshness, overload::cost::READ_MAX};
@@ -60,7 +65,11 @@ impl Partitions {
             (true, _) => return Err(ConvertError::new("count", "must be 0 for a named set").into()),
         };
         let wanted = wanted.map_err(ErrorDetails::from)?;
-        let options = ShardSetOptions::from(request.options.unwrap_or_default());
+        let mut options = ShardSetOptions::from(request.options.unwrap_or_default());
+        options.needs = read_amounts(request.needs, "needs")?;
+        options.requires = request.requires;
+        options.pool = optional_name(&request.pool, "pool")?;
+        options.tenant = optional_name(&request.tenant, "tenant")?;
         let asked = (&wanted.name, wanted.count, &options);
         let sender = Sender::new(request.context, &asked, caller)?;
 
@@ -96,7 +105,12 @@ impl Partitions {
     pub(super) async fn update_set(&self, request: Request<v1::UpdateShardSetRequest>) -> Changed {
         let (request, caller) = self.writer.open(request);
         let name = convert::name(&request.name, "name")?;
-        let options = request.options.unwrap_or_default().into();
+        let mut options = ShardSetOptions::from(request.options.unwrap_or_default());
+        options.needs = read_amounts(request.needs, "needs")?;
+        options.requires = request.requires;
+        options.pool = optional_name(request.pool.as_deref().unwrap_or_default(), "pool")?;
+        options.drops_pool = request.pool.as_deref() == Some("");
+        options.tenant = optional_name(&request.tenant, "tenant")?;
         let command = Command::Policy(PolicyCommand::Configure(name.clone(), options));
         let sender = Sender::new(request.context, &command, caller)?;
 
@@ -165,6 +179,20 @@ impl Partitions {
         Ok(changed(header, before, true))
     }
 
+    pub(super) async fn change_edge(
+        &self,
+        request: Request<v1::ConnectShardsRequest>,
+        change: fn(EdgeId) -> LinkCommand,
+    ) -> Result<v1::ConnectShardsResponse, Status> {
+        let (request, caller) = self.writer.open(request);
+        let id = EdgeId::new(edge_end(&request.from, "from")?, edge_end(&request.to, "to")?);
+        let command = Command::Link(change(id));
+        let sender = Sender::new(request.context, &command, caller)?;
+
+        let (header, reply) = self.writer.commit(command, &sender).await?;
+        Ok(v1::ConnectShardsResponse { header: Some(header.into()), changed: has_changed(&reply) })
+    }
+
     /// Describes a set after a write. The write has succeeded, so a failure to read the set only leaves the counts out.
     async fn after(
         &self,
@@ -186,12 +214,19 @@ impl Partitions {
 
 /// Describes a set without visiting its shards.
 fn outline(state: &State, set: &ShardSet) -> v1::ShardSet {
+    let options = options_of(state, &set.name);
+    let receivers = edges_from(state, &EdgeEnd::Set(set.name.clone()));
     v1::ShardSet {
         name: set.name.to_string(),
         named: set.is_named,
         count: if set.is_named { state.partitions_in(&set.name) } else { set.count },
         initial_count: set.initial_count,
-        options: Some((&options_of(state, &set.name)).into()),
+        options: Some((&options).into()),
+        needs: amounts(&options.needs),
+        pool: name_or_empty(options.pool.as_ref()),
+        tenant: name_or_empty(options.tenant.as_ref()),
+        requires: options.requires,
+        sends_to: receivers.map(ToString::to_string).collect(),
         workers: u32::try_from(set.running_workers(state)).unwrap_or(u32::MAX),
         ..Default::default()
     }
@@ -256,9 +291,17 @@ fn exists(state: &State, wanted: &ShardSet, options: &ShardSetOptions) -> Result
         return Err(taken("count", message));
     }
     if !has_options(state, name, options) {
-        return Err(taken("options", format!("shard set {name} exists with other options")));
+        return Err(taken(
+            "options",
+            format!("shard set {name} exists with other options or needs"),
+        ));
     }
     Ok(true)
+}
+
+fn edge_end(text: &str, field: &str) -> Result<EdgeEnd, ConvertError> {
+    let rule = "must be a shard set such as ingest, or one shard such as ingest/acme";
+    EdgeEnd::parse(text).ok_or_else(|| ConvertError::new(field, rule))
 }
 
 fn changed(header: Header, set: v1::ShardSet, has_changed: bool) -> v1::ChangeShardSetResponse {

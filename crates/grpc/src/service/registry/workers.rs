@@ -1,15 +1,21 @@
 //! `WorkerService`: registration, draining and load reports of workers.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, slice, sync::Arc};
 
 use quorate_core::{
-    Command, Key, KeyRange, Load, LoadId, Name, Need, Reason, Record, RegisterWorker, Rejection,
-    Reply, Right, SessionId, State,
-    internal::{policy::PolicyCommand, room::without_room},
+    Command, Key, KeyRange, Kind, Load, LoadId, Name, Need, Reason, Record, RegisterWorker,
+    Rejection, Reply, Right, SessionId, State, Worker,
+    internal::{
+        partial,
+        policy::{Drain, PolicyCommand},
+        room::without_room,
+    },
 };
 use quorate_proto::{
     ConvertError, ErrorDetails,
-    convert::{self, record::resources, throughput::reports, write::required_session},
+    convert::{
+        self, needs::read_units, record::resources, throughput::reports, write::required_session,
+    },
     v1::{self, worker_service_server::WorkerService},
 };
 use quorate_replica::{header, outcome::Freshness};
@@ -25,6 +31,7 @@ use crate::{
     rpc::status,
     service::{
         call::{
+            caller::Caller,
             read::Reader,
             write::{Sender, Writer, wrong_reply},
         },
@@ -46,7 +53,7 @@ impl WorkerService for Workers {
         request: Request<v1::RegisterWorkerRequest>,
     ) -> Result<Response<v1::RegisterWorkerResponse>, Status> {
         let (request, caller) = self.writer.open(request);
-        let v1::RegisterWorkerRequest { name, session, address, capacity, labels, context } =
+        let v1::RegisterWorkerRequest { name, session, address, capacity, labels, units, context } =
             request;
         let command = RegisterWorker {
             name: convert::name(&name, "name")?,
@@ -55,8 +62,13 @@ impl WorkerService for Workers {
             capacity: resources(capacity, "capacity")?,
             labels,
         };
-        let sender = Sender::new(context, &command, caller)?;
-        let (header, _) = self.writer.commit(Command::RegisterWorker(command), &sender).await?;
+        let units = read_units(units, "units")?;
+        // Without units, a retry must match a first attempt that a coordinator of 0.6.0 has served.
+        let sender = match units.is_empty() {
+            true => Sender::new(context, &command, caller)?,
+            false => Sender::new(context, &(&command, &units), caller)?,
+        };
+        let (header, _) = self.writer.commit(command.with_units(units), &sender).await?;
         Ok(Response::new(v1::RegisterWorkerResponse { header: Some(header.into()) }))
     }
 
@@ -104,6 +116,9 @@ impl WorkerService for Workers {
         request: Request<v1::DrainWorkerRequest>,
     ) -> Result<Response<v1::DrainWorkerResponse>, Status> {
         let (request, caller) = self.writer.open(request);
+        if !request.labels.is_empty() {
+            return self.drain_by_labels(request, caller).await.map(Response::new);
+        }
         let name = convert::name(&request.name, "name")?;
         let drain = !request.undrain;
         let command = if drain && !request.force {
@@ -116,7 +131,7 @@ impl WorkerService for Workers {
         let mut response = v1::DrainWorkerResponse::default();
         if drain {
             let view = before_drain(&self.writer, &sender, &name).await?;
-            response.without_room = without_room(&view.state, &name);
+            response.without_room = without_room(&view.state, slice::from_ref(&name));
         }
         let (header, reply) = self.writer.commit(command, &sender).await?;
         let Reply::Changed { changed } = reply else { return Err(wrong_reply(&reply)) };
@@ -161,6 +176,48 @@ impl WorkerService for Workers {
 }
 
 impl Workers {
+    /// Drains all selected workers at one revision, so that none of them takes over a partition of another.
+    async fn drain_by_labels(
+        &self,
+        request: v1::DrainWorkerRequest,
+        caller: Caller,
+    ) -> Result<v1::DrainWorkerResponse, Status> {
+        let v1::DrainWorkerRequest { name, undrain, force, labels, context } = request;
+        if !name.is_empty() {
+            return Err(ConvertError::new("name", "must be empty with labels").into());
+        }
+        let sender = Sender::new(context, &(&labels, undrain, force), caller)?;
+
+        // Workers that the caller may not read are not selected. The command needs the right to write the others.
+        let needs = [partial(Need::read(KeyRange::all(Kind::Worker)))];
+        let (view, _) = self.writer.basis(&sender, &needs).await?;
+        let visible = sender.caller.identity.visible(&view.state, &needs)?;
+        let mut names = running_with(&view.state, &labels);
+        names.retain(|name| visible.may_read(&Key::worker(name)));
+        // A retry gets the outcome of its first attempt, also if the workers have stopped since.
+        if names.is_empty() && sender.kept(&view.state).is_none() {
+            return Err(none_selected(&labels));
+        }
+        let without_room = if undrain { 0 } else { without_room(&view.state, &names) };
+        drop(view);
+
+        let drain = match (undrain, force) {
+            (true, _) => Drain::Ended,
+            (false, true) => Drain::Forced,
+            (false, false) => Drain::Serving,
+        };
+        let workers = names.iter().map(ToString::to_string).collect();
+        let command = Command::Policy(PolicyCommand::DrainAll(names, drain));
+        let (header, reply) = self.writer.commit(command, &sender).await?;
+        let Reply::Changed { changed } = reply else { return Err(wrong_reply(&reply)) };
+        Ok(v1::DrainWorkerResponse {
+            header: Some(header.into()),
+            releasing: changed,
+            without_room,
+            workers,
+        })
+    }
+
     async fn newest(&self, deadline: Instant) -> Result<Arc<View>, Status> {
         let view = self.writer.coordinator().read(Freshness::Linearizable, deadline).await;
         view.map_err(|unanswered| status::read(&unanswered))
@@ -176,6 +233,25 @@ pub(super) async fn before_drain(
     let need = Need::new(Right::Write, KeyRange::Single(Key::worker(worker)));
     let (view, _) = writer.basis(sender, &[need]).await?;
     Ok(view)
+}
+
+/// Returns the workers that have a session and all of these labels, sorted by name.
+fn running_with(state: &State, labels: &BTreeMap<String, String>) -> Vec<Name> {
+    let is_selected = |worker: &Worker| {
+        worker.session.is_some()
+            && labels.iter().all(|(label, value)| worker.labels.get(label) == Some(value))
+    };
+    state.all::<Worker>().filter(|(_, worker)| is_selected(worker)).map(|(name, _)| name).collect()
+}
+
+fn none_selected(labels: &BTreeMap<String, String>) -> Status {
+    let pairs: Vec<_> = labels.iter().map(|(label, value)| format!("{label}={value}")).collect();
+    let message = format!("no running worker has the labels {}", pairs.join(", "));
+    ErrorDetails::from(Rejection {
+        field: "labels".into(),
+        ..Rejection::new(Reason::NotFound, message)
+    })
+    .into()
 }
 
 fn read_loads(loads: &[v1::ObservedLoad]) -> Result<Vec<(LoadId, Load)>, ConvertError> {

@@ -1,5 +1,6 @@
 //! Roles and accounts: who may do what, from when on and until when (29).
 
+mod heartbeats;
 mod permissions;
 mod revocation;
 mod roles;

@@ -138,6 +138,8 @@ fn of_networks(all: &mut Requests) {
         "Partition/AddShards": AddShardsRequest { name: "set".into() };
         "Partition/RemoveShards": RemoveShardsRequest { name: "set".into() };
         "Partition/SyncShards": SyncShardsRequest { name: "set".into() };
+        "Partition/ConnectShards": ConnectShardsRequest { from: "set".into(), to: n() };
+        "Partition/DisconnectShards": ConnectShardsRequest { from: "set".into(), to: n() };
         "Partition/Balance": BalanceRequest {};
         "Partition/CreateShardSet": CreateShardSetRequest { name: "set".into(), count: 1 };
         "Partition/DeleteShardSet": DeleteShardSetRequest { name: "set".into() };
@@ -176,6 +178,7 @@ fn of_holders(all: &mut Requests) {
         "Holder/Declare": CloseSessionRequest { session: session() };
         "Holder/GetShare": LeaveWorkerRequest { name: n(), session: session() };
         "Holder/ReportLinks": CloseSessionRequest { session: session() };
+        "Holder/ReportPeers": ReportPeersRequest { session: session() };
         "Holder/Stop": LeaveWorkerRequest { name: n(), session: session() };
     }
 }

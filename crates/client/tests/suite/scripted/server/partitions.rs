@@ -49,6 +49,20 @@ impl partition::PartitionService for Script {
         Err(Status::unimplemented(""))
     }
 
+    async fn connect_shards(
+        &self,
+        _: Request<v1::ConnectShardsRequest>,
+    ) -> Result<Response<v1::ConnectShardsResponse>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
+    async fn disconnect_shards(
+        &self,
+        _: Request<v1::ConnectShardsRequest>,
+    ) -> Result<Response<v1::ConnectShardsResponse>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
     async fn list_routes(
         &self,
         _: Request<v1::ListRoutesRequest>,

@@ -39,8 +39,8 @@ impl Cursor {
     /// Decodes a cursor. It must be whole, and belong to the same worker.
     pub(super) fn parse(text: &str, worker: u64) -> Result<Self, ConvertError> {
         Self::decode(text).filter(|cursor| cursor.text(worker) == text).ok_or_else(|| {
-            let rule = "must be empty or that of the last response, and since then only cursor, reports and leaving may \
-                        have changed in the request";
+            let rule = "must be empty or that of the last response, and since then only cursor, reports, leaving, \
+                        labels, resources, loads and peers may have changed in the request";
             ConvertError::new("cursor", rule)
         })
     }

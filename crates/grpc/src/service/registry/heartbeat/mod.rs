@@ -1,8 +1,8 @@
 //! `PartitionService.Heartbeat`: one unary call with which a worker owns the shards of a set.
 //!
 //! ```text
-//! no cursor:  open a session --------------------------------------------------------------> respond
-//! cursor:     renew the session -> apply the reports -> register, or leave -> wait for news -> respond
+//! no cursor:  open a session ---------------------------------------------------------------------------> respond
+//! cursor:     renew the session -> loads -> reports -> register, or leave -> peers -> wait for news ----> respond
 //! ```
 //!
 //! The first call only opens a session, and its cursor names that. If its response is lost, an empty session expires. Every other
@@ -16,6 +16,8 @@
 //!   ends only with the owner's report or session.
 //! - An idle call reads the worker's own shards once, and no others. Only a change that concerns the worker makes it read again.
 //! - A release counts only if the partition has not changed since the worker's cursor, which apply checks.
+//! - Labels, resources, loads and peers are compared with the state, and written only if they differ. A registered worker gets its
+//!   shards even if such a write fails: the response says so, and the next call tries again.
 
 mod cursor;
 mod request;
@@ -25,22 +27,22 @@ use std::time::Duration;
 
 use quorate_control::coordinator::Coordinator;
 use quorate_core::{
-    Command, Reason, Rejection, Reply, SessionId, State,
+    Command, Key, Reason, RegisterWorker, Rejection, Reply, SessionId, State,
     internal::{
         LABEL_BYTES_MAX,
         policy::{PolicyCommand, has_announced_stop},
-        shard_set::{ShardSet, knows_sets},
+        shard_set::{ShardSet, is_registered, knows_sets},
         status::{Abilities, REPORTS_MAX},
         watch::Topic,
     },
 };
-use quorate_platform::log;
 use quorate_proto::{ErrorDetails, convert::Header, v1};
 use quorate_replica::{header, outcome::Freshness, watch::index::Interest};
 use tokio::time::{Instant, sleep_until};
 use tonic::{Request, Status};
 
 use self::{cursor::Cursor, request::Heartbeat, shards::Owned};
+use super::{load_reports::LoadReports, peers};
 use crate::{
     rpc::{status::has_reason, trace::Stage},
     service::{
@@ -61,6 +63,7 @@ const RENEWAL_INTERVAL_MS: u64 = 100;
 pub(crate) struct Heartbeats {
     sessions: Sessions,
     watches: Watches,
+    loads: LoadReports,
     /// The origin of the intervals of renewals.
     started: Instant,
 }
@@ -73,11 +76,15 @@ struct Call<'a> {
     cursor: Cursor,
     /// When it responds although nothing has changed.
     wait_until: Instant,
+    /// When it gives up on writes that the worker's shards do not depend on.
+    write_until: Instant,
     ticks: Ticks,
     interest: Interest,
     /// The worker's shards, as of `header`. No state is kept during a wait, since apply would then have to copy it.
     owned: Owned,
     header: Header,
+    /// Why parts of the request have had no effect.
+    skipped: Vec<String>,
 }
 
 /// How a worker's record compares with its set.
@@ -85,15 +92,16 @@ struct Call<'a> {
 enum Registration {
     /// The set can grant shards to the worker.
     Current,
-    /// A coordinator of 0.6.0 has written the record, which keeps the set from being converted.
+    /// The worker has other labels or resources now. Or a coordinator of 0.6.0 has written the record, which keeps the set from
+    /// being converted.
     Outdated,
     /// The worker is not registered for the set as it exists now.
     Missing,
 }
 
 impl Heartbeats {
-    pub(crate) fn new(sessions: Sessions, watches: Watches) -> Self {
-        Self { sessions, watches, started: Instant::now() }
+    pub(crate) fn new(sessions: Sessions, watches: Watches, loads: LoadReports) -> Self {
+        Self { sessions, watches, loads, started: Instant::now() }
     }
 
     pub(super) async fn serve(
@@ -130,7 +138,12 @@ impl Heartbeats {
     ) -> Result<v1::HeartbeatResponse, Status> {
         let writer = &self.sessions.writer;
         let (view, _) = writer.basis(sender, &request.needs()).await?;
-        find_set(&view.state, request).map_err(ErrorDetails::from)?;
+        let set = find_set(&view.state, request).map_err(ErrorDetails::from)?;
+        let registration =
+            set.registration(&request.address, &request.options, SessionId::default());
+        registration
+            .and_then(|worker| admitted(&view.state, worker, request))
+            .map_err(ErrorDetails::from)?;
         drop(view);
 
         // A worker's name is ASCII, so any length is a boundary.
@@ -212,10 +225,12 @@ impl<'a> Call<'a> {
             sender,
             cursor,
             wait_until: now + wait.min(wait_max),
+            write_until: now + Duration::from_millis(interval_ms).min(wait_max),
             interest: ticks.subscribe(Topic::of_worker(&request.worker), 0),
             ticks,
             owned: Owned::default(),
             header: service.header(),
+            skipped: Vec::new(),
         }
     }
 
@@ -235,20 +250,19 @@ impl<'a> Call<'a> {
         // A request that releases the last shards of a deleted set must get its response.
         let registration = self.registration();
         let must_register = self.owned.shards.is_empty() && registration == Registration::Missing;
-        let skipped = self.report().await?;
+        self.report_loads();
+        self.report().await?;
         if is_leaving {
             self.leave().await?;
         } else if must_register {
             self.register().await?;
         } else if registration == Registration::Outdated {
-            // The worker must keep its shards whatever happens here, and its next call tries again.
-            if let Err(status) = self.update_registration().await {
-                log::debug!(worker = %self.request.worker, %status, "cannot update a worker's registration");
-            }
+            self.try_commit("labels and resources", self.register_command()).await?;
         }
+        self.report_peers().await?;
 
         self.wait_for_news(self.wait_until).await?;
-        let Self { service, request, cursor, header, owned, .. } = self;
+        let Self { service, request, cursor, header, owned, skipped, .. } = self;
         let mut response = service.respond(request, cursor.session, header, owned);
         response.skipped = skipped;
         Ok(response)
@@ -262,8 +276,28 @@ impl<'a> Call<'a> {
         if ended.is_empty() { Ok(()) } else { Err(self.expired()) }
     }
 
-    /// Applies the reports. Returns why some were skipped.
-    async fn report(&mut self) -> Result<Vec<String>, Status> {
+    /// Buffers the loads, which are written in batches.
+    fn report_loads(&mut self) {
+        let Self { service, request, cursor, .. } = *self;
+        let view = service.coordinator().view();
+        let loads = shards::loads(&view.state, request, cursor.session);
+        service.loads.report(cursor.session, view.state.revision(), loads.records);
+        self.skipped.extend(loads.skipped);
+    }
+
+    async fn report_peers(&mut self) -> Result<(), Status> {
+        let news =
+            self.with_state(|state| peers::news(state, self.cursor.session, &self.request.peers));
+        let news = news.map_err(ErrorDetails::from)?;
+        self.skipped.extend(news.skipped);
+        match news.command {
+            Some(command) => self.try_commit("peers", Ok(command)).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Applies the reports on shards.
+    async fn report(&mut self) -> Result<(), Status> {
         let mut reports =
             self.with_state(|state| shards::reports(state, self.request, &self.cursor));
         reports.news.extend(self.owned.give_back_merged(&self.cursor));
@@ -276,7 +310,8 @@ impl<'a> Call<'a> {
         if let Some(header) = written {
             self.refresh(Freshness::AtLeast(header.revision)).await?;
         }
-        Ok(reports.skipped)
+        self.skipped.extend(reports.skipped);
+        Ok(())
     }
 
     /// Registers the worker, or registers it again if its set was replaced by one with another count.
@@ -299,22 +334,17 @@ impl<'a> Call<'a> {
         self.commit(registration).await
     }
 
-    /// Writes the worker's record again. That changes none of its shards.
-    async fn update_registration(&self) -> Result<(), Status> {
-        self.service.sessions.writer.commit(self.register_command()?, self.sender).await.map(drop)
-    }
-
     fn register_command(&self) -> Result<Command, Status> {
         let Heartbeat { address, options, .. } = self.request;
         let session = self.cursor.session;
-        let registration = self.with_state(|state| {
+        let command = self.with_state(|state| {
             let set = find_set(state, self.request)?;
             if let Some(served) = shards::served_set(state, self.request, session) {
                 check_same_kind(&served, &set)?;
             }
-            set.registration(address, options, session)
+            admitted(state, set.registration(address, options, session)?, self.request)
         });
-        Ok(Command::RegisterWorker(registration.map_err(ErrorDetails::from)?))
+        Ok(command.map_err(ErrorDetails::from)?)
     }
 
     /// Asks the worker to release its shards, and ends its session once it has none.
@@ -368,6 +398,25 @@ impl<'a> Call<'a> {
         self.refresh(Freshness::AtLeast(header.revision)).await
     }
 
+    /// Commits a command whose failure must not cost the worker its response. `fields` names it among the skipped.
+    async fn try_commit(
+        &mut self,
+        fields: &str,
+        command: Result<Command, Status>,
+    ) -> Result<(), Status> {
+        let mut sender = self.sender.clone();
+        sender.caller.deadline = self.write_until;
+        let writer = &self.service.sessions.writer;
+        let committed = async { writer.commit(command?, &sender).await }.await;
+        match committed {
+            Ok((header, _)) => self.refresh(Freshness::AtLeast(header.revision)).await,
+            Err(status) => {
+                self.skipped.push(format!("{fields} were not stored: {}", status.message()));
+                Ok(())
+            }
+        }
+    }
+
     /// Reads the worker's shards. Fails if its session has ended, or if it has lost a permission.
     async fn refresh(&mut self, freshness: Freshness) -> Result<(), Status> {
         self.ticks.take()?;
@@ -392,7 +441,7 @@ impl<'a> Call<'a> {
             let own = shards::own_worker(state, self.request, self.cursor.session);
             match (find_set(state, self.request), own) {
                 (Ok(set), Some(worker)) if set.is_served_by(worker) => {
-                    if knows_sets(worker) {
+                    if knows_sets(worker) && !self.has_changed(state, &set) {
                         Registration::Current
                     } else {
                         Registration::Outdated
@@ -401,6 +450,18 @@ impl<'a> Call<'a> {
                 _ => Registration::Missing,
             }
         })
+    }
+
+    /// Returns whether the request has other labels or resources than the worker's record.
+    fn has_changed(&self, state: &State, set: &ShardSet) -> bool {
+        let Heartbeat { worker, address, options, .. } = self.request;
+        // A request that arrives late must not undo the change of a later one. If it is not late, the next call writes it.
+        let record = state.get(&Key::worker(worker));
+        if record.is_some_and(|record| record.modified > self.cursor.revision) {
+            return false;
+        }
+        let wanted = set.registration(address, options, self.cursor.session);
+        !wanted.is_ok_and(|wanted| is_registered(state, &wanted, &options.units))
     }
 
     fn has_announced_stop(&self) -> bool {
@@ -452,6 +513,17 @@ fn find_set(state: &State, request: &Heartbeat) -> Result<ShardSet, Rejection> {
         return Err(Rejection { field: "resizable".into(), ..rejection });
     }
     Ok(set)
+}
+
+/// Returns the command that registers a worker. One that the feature level forbids is refused here, and stays out of the log.
+fn admitted(
+    state: &State,
+    worker: RegisterWorker,
+    request: &Heartbeat,
+) -> Result<Command, Rejection> {
+    let command = worker.with_units(request.options.units.clone());
+    state.admits(&command)?;
+    Ok(command)
 }
 
 /// Refuses a set that has replaced one of the other kind. A program for hashed shards would take every named one for shard 0.

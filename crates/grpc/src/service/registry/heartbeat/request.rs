@@ -1,7 +1,7 @@
 //! A heartbeat's request, validated. Pure.
 
 use quorate_core::{
-    Key, KeyRange, Kind, Name, Need, PartitionId, Right, digest,
+    Key, KeyRange, Kind, Load, Name, Need, PartitionId, PeerReport, Right, digest,
     internal::{
         shard_set::{WorkerOptions, worker_name},
         status::error_text,
@@ -9,15 +9,20 @@ use quorate_core::{
 };
 use quorate_proto::{
     ConvertError, ErrorDetails,
-    convert::{self, write::partition_id},
+    convert::{
+        self,
+        needs::{read_amounts, read_units},
+        write::partition_id,
+    },
     v1::{self, ShardReportType},
 };
 use tonic::Status;
 
 use super::cursor::Cursor;
+use crate::service::registry::peers::{self, parse_list};
 
 const TTL_MS_DEFAULT: u64 = 10_000;
-/// Enough for a report on each shard that a worker may own by default.
+/// Enough for a report and a load for each shard that a worker may own by default.
 const REPORTS_MAX: usize = 10_000;
 /// The maximum length of a name, an address and a zone.
 const TEXT_BYTES_MAX: usize = 255;
@@ -32,10 +37,12 @@ pub(super) struct Heartbeat {
     pub(super) options: WorkerOptions,
     pub(super) ttl_ms: u64,
     pub(super) reports_serving: bool,
-    /// The digest of the fields above, which must not change during a session.
+    /// The digest of the fields above, which must not change during a session. It omits the labels and resources.
     pub(super) digest: u64,
     pub(super) cursor: Option<Cursor>,
     pub(super) reports: Vec<ShardReport>,
+    pub(super) loads: Vec<(PartitionId, Load)>,
+    pub(super) peers: Vec<PeerReport>,
     pub(super) is_leaving: bool,
 }
 
@@ -82,12 +89,17 @@ impl Heartbeat {
             ttl_ms,
             flags,
         ));
+        let resources = request.resources.unwrap_or_default();
         let options = WorkerOptions {
             identity: Some(request.name),
             capacity: Some(request.capacity).filter(|shards| *shards > 0),
             zone: Some(request.zone).filter(|zone| !zone.is_empty()),
             is_resizable: request.resizable,
+            labels: request.labels,
+            resources: read_amounts(resources.amounts, "resources")?.into_iter().collect(),
+            units: read_units(resources.units, "resources")?,
         };
+        options.validate().map_err(ErrorDetails::from)?;
 
         Ok(Self {
             worker: worker_name(&set, &address, &options).map_err(ErrorDetails::from)?,
@@ -95,7 +107,11 @@ impl Heartbeat {
                 "" => None,
                 text => Some(Cursor::parse(text, digest)?),
             },
-            reports: reports(&set, request.reports)?,
+            reports: parse_list("reports", &request.reports, REPORTS_MAX, |message| {
+                report(&set, message)
+            })?,
+            loads: parse_list("loads", &request.loads, REPORTS_MAX, |message| load(&set, message))?,
+            peers: peers::parse(&request.peers)?,
             set,
             address,
             options,
@@ -123,24 +139,22 @@ fn check_text(field: &str, text: &str) -> Result<(), ConvertError> {
     Ok(())
 }
 
-fn reports(set: &Name, messages: Vec<v1::ShardReport>) -> Result<Vec<ShardReport>, ConvertError> {
-    if messages.len() > REPORTS_MAX {
-        return Err(ConvertError::new("reports", format!("at most {REPORTS_MAX}")));
-    }
-    let mut reports = Vec::with_capacity(messages.len());
-    for (at, message) in messages.iter().enumerate() {
-        reports
-            .push(report(set, message).map_err(|error| error.within(&format!("reports[{at}]")))?);
-    }
-    Ok(reports)
+fn own_partition(set: &Name, text: &str) -> Result<PartitionId, ConvertError> {
+    partition_id(text, "partition").ok().filter(|id| id.network == *set).ok_or_else(|| {
+        let rule = format!("must be that of a shard in the response, which begins with {set}/");
+        ConvertError::new("partition", rule)
+    })
+}
+
+fn load(set: &Name, message: &v1::ShardLoad) -> Result<(PartitionId, Load), ConvertError> {
+    let partition = own_partition(set, &message.partition)?;
+    let load = Load::from_number(message.load)
+        .map_err(|rejection| ConvertError::new(rejection.field, rejection.rule))?;
+    Ok((partition, load))
 }
 
 fn report(set: &Name, message: &v1::ShardReport) -> Result<ShardReport, ConvertError> {
-    let partition = partition_id(&message.partition, "partition").ok();
-    let Some(partition) = partition.filter(|id| id.network == *set) else {
-        let rule = format!("must be that of a shard in the response, which begins with {set}/");
-        return Err(ConvertError::new("partition", rule));
-    };
+    let partition = own_partition(set, &message.partition)?;
     if message.token <= 0 {
         return Err(ConvertError::new("token", "must be that of the shard in the response"));
     }

@@ -1,23 +1,22 @@
-//! What a state says about a heartbeat worker: what it owns, and which of its reports are news. Pure.
+//! What a state says about a heartbeat worker: what it owns, and which of its reports and loads count. Pure.
 
 use quorate_core::{
-    Epoch, Key, OwnerState, Partition, PartitionId, PartitionState, RecordValue as _, Revision,
-    SessionId, State, Worker, digest,
+    Epoch, Key, LoadId, OwnerState, Partition, PartitionId, PartitionState, Record,
+    RecordValue as _, Revision, SessionId, State, Worker, digest,
     internal::{
+        needs::holding_of,
         owned_by, replicas,
         shard_set::{ShardSet, former::is_merged, initial_count},
         status::{self, Report, is_release_known},
     },
 };
-use quorate_proto::v1;
+use quorate_proto::{convert::needs::unit_names, v1};
 
 use super::{
     cursor::Cursor,
     request::{Event, Heartbeat, ShardReport},
 };
-
-/// The most reasons for skipped reports in one response.
-const SKIPPED_MAX: usize = 10;
+use crate::service::registry::peers::SKIPPED_MAX;
 
 /// The shards of a worker at one revision.
 #[derive(Debug, Default)]
@@ -44,6 +43,14 @@ impl Owned {
 #[derive(Debug, Default)]
 pub(super) struct Reports {
     pub(super) news: Vec<(PartitionId, Report)>,
+    /// Why the first of the others were skipped.
+    pub(super) skipped: Vec<String>,
+}
+
+/// A request's loads, sorted by whether the worker owns their shards.
+#[derive(Debug, Default)]
+pub(super) struct Loads {
+    pub(super) records: Vec<(Key, Record)>,
     /// Why the first of the others were skipped.
     pub(super) skipped: Vec<String>,
 }
@@ -94,6 +101,9 @@ pub(super) fn owned(state: &State, request: &Heartbeat, session: SessionId) -> O
             release: asked_at.is_some(),
             release_id: asked_at.map_or(0, release_id),
             loading: request.reports_serving && is_loading(state, &id),
+            units: holding_of(state, &id)
+                .map(|holding| unit_names(&holding.units()))
+                .unwrap_or_default(),
             ..identify(state, request, &set, &id)
         };
         owned.digest =
@@ -150,6 +160,19 @@ pub(super) fn reports(state: &State, request: &Heartbeat, cursor: &Cursor) -> Re
         }
     }
     reports
+}
+
+/// Sorts out the loads of shards that the session does not own.
+pub(super) fn loads(state: &State, request: &Heartbeat, session: SessionId) -> Loads {
+    let mut loads = Loads::default();
+    for (at, (id, load)) in request.loads.iter().enumerate() {
+        if owned_partition(state, id, session).is_some() {
+            loads.records.push((Key::load(&LoadId::Partition(id.clone())), Record::Load(*load)));
+        } else if loads.skipped.len() < SKIPPED_MAX {
+            loads.skipped.push(format!("loads[{at}]: {id} is not owned by this worker"));
+        }
+    }
+    loads
 }
 
 /// Returns the report to apply, or `None` if the state already says so. Fails with the reason why it is skipped.

@@ -13,7 +13,7 @@ mod difference;
 
 use std::sync::Arc;
 
-use quorate_core::{KeyRange, Kind, Name, Need, Reply, Revision, Right};
+use quorate_core::{KeyRange, Kind, Name, Need, PartitionNeeds, Reply, Revision, Right};
 use quorate_platform::task::run_blocking;
 use quorate_proto::{
     ErrorDetails, Reason, WriteOutcome,
@@ -55,19 +55,23 @@ struct Call<'a> {
 
 impl Partitions {
     pub(super) async fn add_names(&self, request: Request<v1::AddShardsRequest>) -> Changed {
-        let (v1::AddShardsRequest { name, names, context }, caller) = self.writer.open(request);
-        self.call(&name, names, Goal::Add, context, caller).await?.run().await
+        let (request, caller) = self.writer.open(request);
+        let v1::AddShardsRequest { name, names, needs, requires, reset_needs, context } = request;
+        let own = PartitionNeeds::try_from(v1::PartitionNeeds { needs, requires })?;
+        let own = Some(own).filter(|own| reset_needs || *own != PartitionNeeds::default());
+        self.call(&name, names, Goal::Add, own, context, caller).await?.run().await
     }
 
     pub(super) async fn remove_names(&self, request: Request<v1::RemoveShardsRequest>) -> Changed {
         let (v1::RemoveShardsRequest { name, names, context }, caller) = self.writer.open(request);
-        self.call(&name, names, Goal::Remove, context, caller).await?.run().await
+        self.call(&name, names, Goal::Remove, None, context, caller).await?.run().await
     }
 
     pub(super) async fn sync_names(&self, request: Request<v1::SyncShardsRequest>) -> Changed {
         let (request, caller) = self.writer.open(request);
         let goal = Goal::Sync { is_forced: request.force };
-        let call = self.call(&request.name, request.names, goal, request.context, caller).await?;
+        let call =
+            self.call(&request.name, request.names, goal, None, request.context, caller).await?;
         if request.dry_run { call.preview().await } else { call.run().await }
     }
 
@@ -76,6 +80,7 @@ impl Partitions {
         set: &str,
         names: Vec<String>,
         goal: Goal,
+        needs: Option<PartitionNeeds>,
         context: Option<v1::WriteContext>,
         caller: Caller,
     ) -> Result<Call<'_>, Status> {
@@ -87,8 +92,8 @@ impl Partitions {
 
         let name = set.clone();
         let parse = move || -> Result<_, Status> {
-            let wanted = Wanted::parse(&name, &names, goal)?;
-            Ok((wanted, Sender::new(context, &(&name, goal, &names), caller)?))
+            let sender = Sender::new(context, &(&name, goal, &names, &needs), caller)?;
+            Ok((Wanted::parse(&name, &names, goal, needs)?, sender))
         };
         let (wanted, sender) = run_blocking(parse).await.map_err(|_| panicked())??;
 
@@ -202,7 +207,7 @@ impl Call<'_> {
         details.message = format!(
             "stopped after removing {} shards and adding {}; repeat the call to continue: {}",
             self.done.removed.len(),
-            self.done.added.len(),
+            self.done.added.len() + self.done.updated.len(),
             details.message
         );
         details.with_outcome(WriteOutcome::Unknown).into()
@@ -224,10 +229,12 @@ fn changed_at(view: &View, revision: Revision) -> Option<Difference> {
 fn response(header: Header, mut difference: Difference, count: u32) -> v1::ChangeShardsResponse {
     difference.added.sort();
     difference.removed.sort();
+    difference.updated.sort();
     v1::ChangeShardsResponse {
         header: Some(header.into()),
         added: names(&difference.added),
         removed: names(&difference.removed),
+        updated: names(&difference.updated),
         count,
     }
 }

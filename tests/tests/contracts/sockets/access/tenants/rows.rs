@@ -270,6 +270,12 @@ fn of_shard_sets() -> Vec<Row> {
         Owner "partition/add-shards" { "name": "payroll-named", "names": ["a", "b"] }
         Owner "partition/sync-shards" { "name": "payroll-named", "names": ["a"], "dry_run": true }
         Owner "partition/sync-shards" { "name": "payroll-named", "names": ["a"] }
+        Owner "partition/add-shards" { "name": "payroll-named", "names": ["a"], "needs": { "gpu": 1 } }
+        Owner "partition/connect-shards" { "from": "payroll-named/a", "to": set }
+        Operators "partition/connect-shards" { "from": "shop-set", "to": set }
+        Owner "partition/disconnect-shards" { "from": "payroll-named/a", "to": set }
+        Owner "ownership/pin" { "partitions": ["payroll-named/a"], "alone": true }
+        Operators "partition/create-shard-set" { "name": "shop-set", "count": 1, "pool": "payroll", "needs": { "gpu": 1 } }
         Owner "partition/remove-shards" { "name": "payroll-named", "names": ["a"] }
         Owner "partition/delete-shard-set" { "name": set }
     }
@@ -333,6 +339,8 @@ fn of_workers(world: &World) -> Vec<Row> {
         Owner "holder/report" { "session": foreign, "reports": [failed] }
         Operators "holder/report" { "session": own, "reports": [failed] }
         Owner "holder/report-links" { "session": foreign }
+        Owner "holder/report-peers" { "session": foreign }
+        Accounts "holder/report-peers" { "session": own, "peers": [{ "partition": "payroll/0", "token": 1, "up": true }] }
         Operators "holder/stop" { "worker": "wb", "session": own }
         Owner "holder/stop" { "worker": "wb", "session": foreign }
         Owner "holder/get-share" { "worker": "wb", "session": foreign }
