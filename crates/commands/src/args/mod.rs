@@ -62,13 +62,13 @@ pub(crate) use self::{
     security::{CertificateCommand, Secured, ServingCertificate},
     session::SessionCommand,
     settings::{Balance, SettingsCommand, Switch},
-    shards::{ShardNames, ShardsCommand, ShardsSync},
+    shards::{SetOptions, ShardEnds, ShardNames, ShardNeeds, ShardsCommand, ShardsSync},
     sidecar::Sidecar,
     snapshot::{SnapshotCommand, SnapshotRestore, SnapshotSave},
     state::{NetworkRename, NetworkReset, NetworkRewind},
     values::endpoint,
     watch::{Follow, Watch},
-    worker::{DeclaredWorker, WorkerCommand, WorkerDrain, WorkerPort, WorkerRegister, WorkerRun},
+    worker::{DeclaredWorker, DrainOptions, WorkerCommand, WorkerPort, WorkerRegister, WorkerRun},
 };
 use crate::output::Format;
 

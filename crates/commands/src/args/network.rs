@@ -321,6 +321,9 @@ pub(crate) enum PartitionCommand {
         /// Worker to move them to [default: each stays with its owner]
         #[arg(long, value_name = "NAME", value_parser = values::name)]
         to: Option<Name>,
+        /// Reserve the worker for this one partition: its other partitions move away
+        #[arg(long)]
+        alone: bool,
     },
     /// Let the balancer move pinned partitions again
     #[command(after_help = UNPIN_EXAMPLES)]
@@ -373,8 +376,12 @@ const PIN_EXAMPLES: &str = "\
 A pin ends with `partition unpin`, or with a `partition move` to another worker. Rejected if the
 worker has no room for the partitions.
 
+With --alone, the worker gets no other partitions until the pin ends. Those that it has move away
+as soon as other workers have room for them.
+
 Examples:
-  quorate partition pin pipeline/0 --to w1";
+  quorate partition pin pipeline/0 --to w1
+  quorate partition pin ingest/acme --to ingest.w3 --alone";
 
 const UNPIN_EXAMPLES: &str = "\
 Examples:
@@ -410,9 +417,9 @@ Examples:
   quorate partition merge pipeline/2 pipeline/3 --output json";
 
 const EXPLAIN_PARTITION_EXAMPLES: &str = "\
-A worker's load is what its partitions need, divided by its capacity. Traffic is the sum of
-bytes per second times distance: 0 within a worker, 1 between workers, 2 between racks, 3
-between zones (the workers' labels `rack` and `zone`).
+A worker's load is a share of its fair share, as in `worker list`. Traffic is the sum of bytes per
+second times distance: 0 within a worker, 1 between workers, 2 between racks, 3 between zones (the
+workers' labels `rack` and `zone`).
 
 Examples:
   quorate partition explain pipeline/0
@@ -429,6 +436,7 @@ Examples:
 
 const PARTITION_EXAMPLES: &str = "\
 A partition that is loading, has failed, or has had an error shows that in or below its row.
+OBSERVED is the load that its owner has reported; that of a shard is in its set's own unit.
 
 Examples:
   quorate partition list

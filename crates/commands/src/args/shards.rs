@@ -1,11 +1,12 @@
 //! Arguments of `shards`.
 
-use std::{path::PathBuf, time::Duration};
+use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
 use clap::{Args, Subcommand};
 use quorate_core::{Name, ShardSetOptions};
 
 use super::{Follow, values};
+use crate::failure::Failure;
 
 /// What to do with shard sets.
 #[derive(Debug, Subcommand)]
@@ -25,11 +26,16 @@ pub(crate) enum ShardsCommand {
         #[command(flatten)]
         options: SetOptions,
     },
-    /// Add shards to a named set
+    /// Add shards to a named set, or change what single shards need
     #[command(after_help = ADD_EXAMPLES)]
     Add {
         #[command(flatten)]
         shards: ShardNames,
+        #[command(flatten)]
+        needs: ShardNeeds,
+        /// Shards that exist lose their own needs and labels, and get those of the set
+        #[arg(long)]
+        reset_needs: bool,
         /// Accept a name that begins with the set's name and a slash, as an id does
         #[arg(long)]
         verbatim: bool,
@@ -43,8 +49,8 @@ pub(crate) enum ShardsCommand {
     /// List the shard sets, with their workers and the states of their shards
     #[command(after_help = LIST_EXAMPLES)]
     List,
-    /// Show a set's options, and the owner and fencing token of each shard
-    #[command(after_help = SHOW_EXAMPLES)]
+    /// Show a set's options and needs, and each shard's owner, token, units and load, or what it waits for
+    #[command(after_help = SHOW_EXAMPLES, visible_alias = "get")]
     Show {
         /// Name of the set
         #[arg(value_name = "NAME", value_parser = values::name)]
@@ -52,15 +58,24 @@ pub(crate) enum ShardsCommand {
         #[command(flatten)]
         follow: Follow,
     },
-    /// Change options of a set
-    #[command(after_help = SET_EXAMPLES, mut_group("SetOptions", |group| group.required(true)))]
+    /// Change the options or needs of a set
+    #[command(after_help = SET_EXAMPLES, visible_alias = "update")]
     Set {
         /// Name of the set
         #[arg(value_name = "NAME", value_parser = values::name)]
         name: Name,
         #[command(flatten)]
         options: SetOptions,
+        /// Stop using the set's pool; its workers must then provide all that it needs
+        #[arg(long, conflicts_with_all = ["pool", "tenant"])]
+        no_pool: bool,
     },
+    /// Declare that the shards of one set send to those of another
+    #[command(after_help = CONNECT_EXAMPLES)]
+    Connect(ShardEnds),
+    /// Remove a connection that `shards connect` has declared
+    #[command(after_help = DISCONNECT_EXAMPLES)]
+    Disconnect(ShardEnds),
     /// Grow a running hashed set to a multiple of its count; this cannot be undone
     #[command(after_help = RESIZE_EXAMPLES)]
     Resize {
@@ -117,9 +132,39 @@ pub(crate) struct ShardsSync {
     pub(crate) verbatim: bool,
 }
 
-/// The ownership options of a set.
+/// The ends of a connection between sets.
+#[derive(Debug, Args)]
+pub(crate) struct ShardEnds {
+    /// The sender: a set such as ingest, or one shard such as ingest/acme
+    #[arg(value_name = "FROM", value_parser = values::set_or_shard)]
+    pub(crate) from: String,
+    /// The receiver: a set or one shard
+    #[arg(value_name = "TO", value_parser = values::set_or_shard)]
+    pub(crate) to: String,
+}
+
+/// What each shard needs.
+#[derive(Debug, Args)]
+pub(crate) struct ShardNeeds {
+    /// Resources for each shard, such as licence=1 or memory=2GiB; 0 removes a need
+    #[arg(long, value_name = "RESOURCE=AMOUNT,...", value_delimiter = ',', value_parser = values::amount)]
+    needs: Vec<(Name, u64)>,
+    /// Labels that its worker must have, such as disk=ssd; an empty value removes one
+    #[arg(long, value_name = "NAME=VALUE,...", value_delimiter = ',', value_parser = values::label)]
+    requires: Vec<(String, String)>,
+}
+
+/// The needs and the ownership options of a set.
 #[derive(Debug, Args)]
 pub(crate) struct SetOptions {
+    #[command(flatten)]
+    pub(crate) needs: ShardNeeds,
+    /// Pool that provides the needed resources that it has; a shard's worker provides the others
+    #[arg(long, value_name = "NAME", value_parser = values::name)]
+    pub(crate) pool: Option<Name>,
+    /// Tenant of the pool that is charged; required if the pool has tenants
+    #[arg(long, value_name = "NAME", value_parser = values::name)]
+    pub(crate) tenant: Option<Name>,
     /// Keep the shards of a worker that stops or dies for it this long, unserved; 0 turns it off
     #[arg(long, value_name = "DURATION", value_parser = values::wait)]
     restart_grace: Option<Duration>,
@@ -134,22 +179,44 @@ pub(crate) struct SetOptions {
     standbys: Option<u32>,
 }
 
-impl From<SetOptions> for ShardSetOptions {
-    fn from(given: SetOptions) -> Self {
+impl ShardNeeds {
+    /// Returns the amounts, by resource.
+    pub(crate) fn amounts(&self) -> Result<BTreeMap<String, u64>, Failure> {
+        values::distinct("--needs", &self.needs)
+    }
+
+    /// Returns the required labels.
+    pub(crate) fn labels(&self) -> Result<BTreeMap<String, String>, Failure> {
+        values::distinct("--requires", &self.requires)
+    }
+}
+
+impl SetOptions {
+    /// Returns the options that say how shards change owners.
+    pub(crate) fn ownership(&self) -> ShardSetOptions {
         let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
-        let mut options = Self::default();
-        options.restart_grace_ms = given.restart_grace.map(millis);
-        options.warm_up_ms = given.warm_up.map(millis);
-        options.release_deadline_ms = given.release_deadline.map(millis);
-        options.standbys = given.standbys;
+        let mut options = ShardSetOptions::default();
+        options.restart_grace_ms = self.restart_grace.map(millis);
+        options.warm_up_ms = self.warm_up.map(millis);
+        options.release_deadline_ms = self.release_deadline.map(millis);
+        options.standbys = self.standbys;
         options
+    }
+
+    /// Returns whether nothing is given.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.ownership() == ShardSetOptions::default()
+            && self.needs.needs.is_empty()
+            && self.needs.requires.is_empty()
+            && self.pool.is_none()
+            && self.tenant.is_none()
     }
 }
 
 const CREATE_EXAMPLES: &str = "\
 A set with a COUNT is hashed: each key belongs to one of its numbered shards. Shard 7 of the set carts
 is the partition carts/7. A named set has a shard for each name that you add, such as ingest/acme.
-Each shard is granted to one of the set's workers.
+Each shard is granted to one of the set's workers, together with the resources that it needs.
 
 It is safe to run this again, also after a resize has multiplied the count. It fails if the set exists
 with an unrelated count, or with other values of the options that are given.
@@ -157,14 +224,20 @@ with an unrelated count, or with other values of the options that are given.
 Examples:
   quorate shards create carts 64
   quorate shards create carts 64 --restart-grace 30s
-  quorate shards create ingest --named";
+  quorate shards create ingest --named
+  quorate shards create render --named --pool licences --needs licence=1,gpu=1 --requires disk=ssd";
 
 const ADD_EXAMPLES: &str = "\
 A name is any text of up to 255 bytes without control characters. Names that the set already has are
 skipped, so it is safe to run this again. If a name is invalid, nothing is added.
 
+--needs and --requires override those of the set, one resource or label at a time. For a shard that
+exists, they replace its earlier overrides, and its owner is asked to release it if necessary.
+
 Examples:
   quorate shards add ingest acme globex
+  quorate shards add ingest initech --needs gpu=1 --requires disk=ssd
+  quorate shards add ingest initech --reset-needs
   quorate shards add ingest 'Acme West' eu/initech
   quorate shards add ingest -- -draft";
 
@@ -183,7 +256,7 @@ looks like a mistake: JSON, a table, a comment, an id, quotes or invisible chara
 An export that fails often leaves an empty or partial list. So without --force, the exit code is 1
 and nothing changes if the list is empty, or would remove more than half of the set.
 
-If the command is interrupted, run it again.
+Shards that stay keep their own needs. If the command is interrupted, run it again.
 
 Examples:
   quorate shards sync ingest tenants.txt --dry-run
@@ -195,19 +268,38 @@ Examples:
   quorate shards list --output json";
 
 const SHOW_EXAMPLES: &str = "\
-With --watch, only the shards are shown.
+With --watch, only the shards are shown, with their owners and units.
 
 Examples:
   quorate shards show carts
   quorate shards show carts --watch";
 
 const SET_EXAMPLES: &str = "\
-Options that are not given stay as they are. A worker of the Rust or Python library, or a sidecar,
-sets the options that its program names again when it starts.
+Options, needs and labels that are not given stay as they are. Owners whose resources no longer
+match are asked to release their shards, a few at a time. A worker of the Rust or Python library, or
+a sidecar, sets what its program names again when it starts.
 
 Examples:
   quorate shards set carts --restart-grace 30s --release-deadline 2m
-  quorate shards set carts --restart-grace 0";
+  quorate shards set carts --restart-grace 0
+  quorate shards set ingest --pool licences --needs licence=2
+  quorate shards set ingest --needs licence=0 --no-pool --requires disk=";
+
+const CONNECT_EXAMPLES: &str = "\
+Each shard of FROM is connected to each shard of TO, including shards that are added later. Workers
+report whether they reach their peers, and `quorate connection list` shows the result. It is safe to
+run this again.
+
+Examples:
+  quorate shards connect ingest totals
+  quorate shards connect ingest/acme audit/0";
+
+const DISCONNECT_EXAMPLES: &str = "\
+Give the same ends as to `shards connect`. A connection between two sets has no exceptions for single
+shards.
+
+Examples:
+  quorate shards disconnect ingest totals";
 
 const RESIZE_EXAMPLES: &str = "\
 Every running worker must be resizable. Each shard is released once, and its keys are divided among

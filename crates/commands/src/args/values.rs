@@ -12,6 +12,8 @@ use quorate_core::{
     internal::{expiry::TTL_MS_MAX, parse_bytes},
 };
 
+use crate::failure::Failure;
+
 /// Parses `linearizable`, `local` or `at-least=REV`.
 pub(super) fn consistency(text: &str) -> Result<Consistency, String> {
     match text.split_once('=') {
@@ -112,16 +114,45 @@ pub(super) fn epoch(text: &str) -> Result<Epoch, String> {
 pub(super) fn resources(text: &str) -> Result<Resources, String> {
     let mut resources = BTreeMap::new();
     for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
-        let (name, amount) = part
-            .split_once('=')
-            .ok_or("expected RESOURCE=AMOUNT, such as cpu=4, cpu=0.5 or memory=8GiB")?;
-        let (resource, amount) =
-            amount::read(name.trim(), amount).map_err(|error| format!("{name}: {error}"))?;
-        if resources.insert(resource, amount).is_some() {
-            return Err(format!("{name} is given twice"));
+        let (resource, amount) = amount(part)?;
+        if resources.insert(resource.clone(), amount).is_some() {
+            return Err(format!("{resource} is given twice"));
         }
     }
     Ok(resources.into())
+}
+
+/// Parses the amount of one resource, which may be 0: `gpu=1`.
+pub(super) fn amount(text: &str) -> Result<(Name, u64), String> {
+    let (name, amount) = text
+        .split_once('=')
+        .ok_or("expected RESOURCE=AMOUNT, such as cpu=4, cpu=0.5 or memory=8GiB")?;
+    amount::read(name.trim(), amount).map_err(|error| format!("{name}: {error}"))
+}
+
+/// Collects the pairs of a flag that may be repeated. Fails if a name occurs twice, since one of its values would be ignored.
+pub(super) fn distinct<V: Clone>(
+    flag: &str,
+    pairs: &[(impl ToString, V)],
+) -> Result<BTreeMap<String, V>, Failure> {
+    let mut all = BTreeMap::new();
+    for (name, value) in pairs {
+        let name = name.to_string();
+        if all.insert(name.clone(), value.clone()).is_some() {
+            return Err(Failure::usage(format!("{flag}: {name} is given twice")));
+        }
+    }
+    Ok(all)
+}
+
+/// Parses an end of a connection between sets: `ingest` or `ingest/acme`.
+pub(super) fn set_or_shard(text: &str) -> Result<String, String> {
+    if text.contains('/') {
+        partition(text)?;
+    } else {
+        name(text)?;
+    }
+    Ok(text.to_owned())
 }
 
 /// Parses a label: `zone=a`.

@@ -1,12 +1,13 @@
 //! Arguments of `worker`.
 
-use std::{net::SocketAddr, path::PathBuf, time::Duration};
+use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, time::Duration};
 
 use clap::{Args, Subcommand, ValueEnum};
 use quorate_core::{Name, Resources};
 use quorate_worker::WorkerLimits;
 
 use super::{Follow, node::Logging, values};
+use crate::failure::Failure;
 
 /// What to do with workers.
 #[derive(Debug, Subcommand)]
@@ -18,19 +19,26 @@ pub(crate) enum WorkerCommand {
     /// List workers
     #[command(after_help = LIST_EXAMPLES)]
     List(Follow),
-    /// Take a worker out of service: its partitions move gracefully to other workers
+    /// Take workers out of service: their partitions move gracefully to other workers
     #[command(after_help = DRAIN_EXAMPLES)]
-    Drain(WorkerDrain),
-    /// Put a drained worker back into service
+    Drain {
+        #[command(flatten)]
+        workers: WorkerSelector,
+        #[command(flatten)]
+        options: DrainOptions,
+    },
+    /// Put drained workers back into service
     #[command(after_help = UNDRAIN_EXAMPLES)]
-    Undrain {
+    Undrain(WorkerSelector),
+    /// Drain a worker, and keep it drained through restarts; it may be down
+    #[command(after_help = CORDON_EXAMPLES)]
+    Cordon {
         /// Name of the worker
         #[arg(value_name = "NAME", value_parser = values::name)]
         name: Name,
+        #[command(flatten)]
+        options: DrainOptions,
     },
-    /// Drain a worker, and keep it drained through restarts; it may be down
-    #[command(after_help = CORDON_EXAMPLES)]
-    Cordon(WorkerDrain),
     /// Put a cordoned worker back into service
     #[command(after_help = UNCORDON_EXAMPLES)]
     Uncordon {
@@ -67,12 +75,28 @@ pub(crate) enum WorkerCommand {
     },
 }
 
-/// Takes a worker out of service.
+/// One worker, or all that have some labels.
 #[derive(Debug, Args)]
-pub(crate) struct WorkerDrain {
+#[group(required = true, multiple = false)]
+pub(crate) struct WorkerSelector {
     /// Name of the worker
     #[arg(value_name = "NAME", value_parser = values::name)]
-    pub(crate) name: Name,
+    pub(crate) name: Option<Name>,
+    /// Select all running workers that have all of these labels, such as host=m7
+    #[arg(long, value_name = "NAME=VALUE,...", value_delimiter = ',', value_parser = values::label)]
+    label: Vec<(String, String)>,
+}
+
+impl WorkerSelector {
+    /// Returns the labels, which are empty if a name is given.
+    pub(crate) fn labels(&self) -> Result<BTreeMap<String, String>, Failure> {
+        values::distinct("--label", &self.label)
+    }
+}
+
+/// How workers are taken out of service.
+#[derive(Debug, Args)]
+pub(crate) struct DrainOptions {
     /// Also release the partitions that fit on no other worker; they stay unowned
     #[arg(long, conflicts_with = "keep_serving")]
     pub(crate) force: bool,
@@ -224,6 +248,9 @@ Examples:
   quorate worker register --name w3 --labels zone=a,rack=a1 --ttl 3s --output json";
 
 const LIST_EXAMPLES: &str = "\
+LOAD is a worker's load as a share of its fair share, among the workers of its set or those that can
+run the same partitions. At 100%, it has exactly its share. It does not say how busy the machine is.
+
 Examples:
   quorate worker list
   quorate worker list --output json
@@ -236,14 +263,19 @@ have no room now, the command names them and exits with 1, and the drain continu
 With --wait, exit code 0 means that the worker can be stopped. Exit code 1 means that the time ran
 out, and the drain continues, or that the worker was put back into service.
 
+With --label, the workers are drained together, so no partition moves from one of them to another.
+A worker that starts later is not drained. Exit code 3 if no worker has the labels.
+
 Examples:
   quorate worker drain w1 --reason 'new disks'
+  quorate worker drain --label host=m7 --wait
   quorate worker drain w1 --wait
   quorate worker drain w1 --force";
 
 const UNDRAIN_EXAMPLES: &str = "\
 Examples:
-  quorate worker undrain w1";
+  quorate worker undrain w1
+  quorate worker undrain --label host=m7";
 
 const CORDON_EXAMPLES: &str = "\
 A drain ends with the worker's session. A cordon stays with its name until `worker uncordon`.

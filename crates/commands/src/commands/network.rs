@@ -72,7 +72,10 @@ pub(super) async fn run_partition(context: &Context, command: PartitionCommand) 
             return plan::explain_partition(context, &id, not_on.as_ref()).await;
         }
         PartitionCommand::Move { ids, to } => return move_partitions(context, ids, to).await,
-        PartitionCommand::Pin { ids, to } => {
+        PartitionCommand::Pin { ids, to, alone: true } => {
+            return policies::pin_alone(context, &ids, to.as_ref()).await;
+        }
+        PartitionCommand::Pin { ids, to, .. } => {
             return policies::pin(context, &ids, to.as_ref()).await;
         }
         PartitionCommand::Unpin { ids } => return policies::unpin(context, &ids).await,
@@ -99,7 +102,7 @@ pub(super) async fn run_partition(context: &Context, command: PartitionCommand) 
         context,
         quorate_client::internal::partition_loads(&client, network.as_ref()).await,
     )?;
-    crate::output::observed::print(context.output, &rows, |row| &row.partition.id, &loads)
+    output::observed::partitions(context.output, &rows, &loads)
 }
 
 #[derive(Serialize)]

@@ -34,6 +34,20 @@ pub(super) async fn pin(context: &Context, ids: &[PartitionId], to: Option<&Name
     })
 }
 
+pub(super) async fn pin_alone(
+    context: &Context,
+    ids: &[PartitionId],
+    to: Option<&Name>,
+) -> Result<()> {
+    let [id] = ids else {
+        let message = format!("--alone takes one partition, not {}", ids.len());
+        return Err(Failure::usage(message).hint("pin each to a worker of its own").into());
+    };
+    let done = context.client()?.pin_partitions(ids, to).alone().await;
+    let worker = to.map_or("its owner".to_owned(), |name| format!("worker {name}"));
+    show(context, done, |_| format!("pinned {id} to {worker}, which keeps no other partition"))
+}
+
 pub(super) async fn unpin(context: &Context, ids: &[PartitionId]) -> Result<()> {
     show(context, context.client()?.unpin_partitions(ids).await, |changed| {
         format!("unpinned {changed}")

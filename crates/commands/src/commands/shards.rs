@@ -1,23 +1,22 @@
 //! `shards`: creates, inspects, changes and deletes shard sets.
 
+mod edges;
 mod list_file;
 mod names;
+mod show;
 
 use anyhow::Result;
 use quorate_client::{Client, Error, ErrorKind, Response, registry::shard_sets::ChangedShardSet};
-use quorate_core::{Name, ShardSetOptions};
+use quorate_core::Name;
 use serde::Serialize;
 
 use self::list_file::Lines;
-use super::{Context, follow, policies};
+use super::{Context, policies};
 use crate::{
-    args::ShardsCommand,
+    args::{SetOptions, ShardsCommand},
     explain::explain,
     failure::Failure,
-    output::{
-        shards::{SetRow, ShardRow},
-        text,
-    },
+    output::{shards::SetRow, text},
 };
 
 /// The JSON output of a change. `revision` is null for a dry run.
@@ -29,28 +28,25 @@ struct ChangedRow {
     revision: Option<u64>,
 }
 
-/// The JSON output of `shards show`.
-#[derive(Serialize)]
-struct ShownRow<'a> {
-    #[serde(flatten)]
-    set: &'a SetRow,
-    routes: &'a [ShardRow],
-}
-
 /// Runs a `shards` subcommand.
 pub(super) async fn run(context: &Context, command: ShardsCommand) -> Result<()> {
     match command {
         ShardsCommand::Create { name, count, named: _, options } => {
-            create(context, &name, count, options.into()).await
+            create(context, &name, count, &options).await
         }
-        ShardsCommand::Add { shards, verbatim } => {
-            names::add(context, shards, Lines::new(verbatim)).await
+        ShardsCommand::Add { shards, needs, reset_needs, verbatim } => {
+            names::check_new(&shards, Lines::new(verbatim))?;
+            names::add(context, shards, &needs, reset_needs).await
         }
         ShardsCommand::Remove(args) => names::remove(context, args).await,
         ShardsCommand::Sync(args) => names::sync(context, args).await,
         ShardsCommand::List => list(context).await,
-        ShardsCommand::Show { name, follow } => show(context, name, follow.watch).await,
-        ShardsCommand::Set { name, options } => set(context, &name, options.into()).await,
+        ShardsCommand::Show { name, follow } => show::run(context, name, follow.watch).await,
+        ShardsCommand::Set { name, options, no_pool } => {
+            set(context, &name, &options, no_pool).await
+        }
+        ShardsCommand::Connect(ends) => edges::connect(context, &ends).await,
+        ShardsCommand::Disconnect(ends) => edges::disconnect(context, &ends).await,
         ShardsCommand::Resize { name, count, dry_run: true } => {
             preview_resize(context, &name, count).await
         }
@@ -92,14 +88,21 @@ async fn create(
     context: &Context,
     name: &Name,
     count: Option<u32>,
-    options: ShardSetOptions,
+    options: &SetOptions,
 ) -> Result<()> {
     let client = context.client()?;
-    let done = match count {
-        Some(count) => client.create_shard_set(name, count, options).await,
-        None => client.create_named_shard_set(name, options).await,
+    let mut call = match count {
+        Some(count) => client.create_shard_set(name, count, options.ownership()),
+        None => client.create_named_shard_set(name, options.ownership()),
     };
-    let done = done.map_err(|error| match error.field() {
+    call = call.needs(options.needs.amounts()?).requires(options.needs.labels()?);
+    if let Some(pool) = &options.pool {
+        call = call.pool(pool.as_str());
+    }
+    if let Some(tenant) = &options.tenant {
+        call = call.tenant(tenant.as_str());
+    }
+    let done = call.await.map_err(|error| match error.field() {
         "options" => with_hint(context, &error, "to change them, see `quorate shards set --help`"),
         _ => context.explain(&error),
     })?;
@@ -115,26 +118,20 @@ async fn list(context: &Context) -> Result<()> {
     context.output.rows(&sets.iter().map(SetRow::from).collect::<Vec<_>>())
 }
 
-async fn show(context: &Context, name: Name, follows: bool) -> Result<()> {
-    let client = context.client()?;
-    let found = client.get_shard_set(&name).await.map_err(|error| context.explain(&error))?;
-    if follows {
-        return follow::follow(context, follow::Shards { set: name }).await;
+async fn set(context: &Context, name: &Name, options: &SetOptions, drops_pool: bool) -> Result<()> {
+    if options.is_empty() && !drops_pool {
+        let failure = Failure::usage("an option is required, such as --needs or --restart-grace");
+        return Err(failure.hint("`quorate shards set --help` lists them").into());
     }
 
-    let routes = client.list_routes(Some(&name)).await;
-    let mut routes = routes.map_err(|error| context.explain(&error))?.value;
-    routes.sort_by(|one, other| one.partition.cmp(&other.partition));
-    let routes: Vec<_> = routes.into_iter().map(ShardRow).collect();
-    let set = SetRow::from(&found.value);
-    if context.output.is_json() {
-        return context.output.one("", &ShownRow { set: &set, routes: &routes });
+    let mut call = context.client()?.update_shard_set(name, options.ownership());
+    call = call.needs(options.needs.amounts()?).requires(options.needs.labels()?);
+    if let Some(pool) = options.pool.as_ref().map(Name::as_str).or(drops_pool.then_some("")) {
+        call = call.pool(pool);
     }
-    context.output.text(&format!("{}\n{}", set.heading(), context.output.table(&routes)))
-}
-
-async fn set(context: &Context, name: &Name, options: ShardSetOptions) -> Result<()> {
-    let call = context.client()?.update_shard_set(name, options);
+    if let Some(tenant) = &options.tenant {
+        call = call.tenant(tenant.as_str());
+    }
     let row = changed_row(&call.await.map_err(|error| context.explain(&error))?);
     context.output.one(&format!("options of shard set {name}: {}", row.set.options()), &row)
 }

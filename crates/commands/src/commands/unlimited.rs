@@ -17,7 +17,7 @@ const STORED: [(&str, &str); 2] =
 /// ignored, since the command has already done its work.
 pub(super) async fn warn_of_cluster(context: &Context, spec: &NetworkSpec) {
     let Ok(client) = context.client() else { return };
-    let Ok(found) = client.list_workers().await else { return };
+    let Ok(found) = client.list_workers().without_loads().await else { return };
     let workers = found.value.into_iter().filter(|it| set_of(&it.worker.value).is_none());
     warn(spec, &workers.map(|it| (it.name, it.worker.value.capacity.clone())).collect::<Vec<_>>());
 }

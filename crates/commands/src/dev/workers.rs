@@ -105,7 +105,8 @@ fn spawn(name: &str, layout: &Layout) -> io::Result<Child> {
 pub(super) async fn apply_sample(client: &Client, workers: u16, timeout: Duration) -> Result<()> {
     // Wait until all workers have registered, so that each gets a share.
     let until = Instant::now() + REGISTER_TIMEOUT;
-    while client.list_workers().timeout(timeout).await?.value.len() < usize::from(workers)
+    while client.list_workers().without_loads().timeout(timeout).await?.value.len()
+        < usize::from(workers)
         && Instant::now() < until
     {
         sleep(POLL_INTERVAL).await;

@@ -179,10 +179,9 @@ pub(crate) fn explanation_text(explained: &Explanation, holds: &[HoldRow]) -> St
         None => format!("Partition {partition} has no owner.\n"),
         Some(worker) => format!(
             "Partition {partition} {place} worker {worker}. Cross-worker traffic: {}. Load of the \
-             worker: {}; fair share: {}.\n",
+             worker: {} of its fair share.\n",
             byte_rate(*traffic),
-            percent(*load_ppm),
-            percent(*fair_ppm)
+            percent(*load_ppm)
         ),
     };
     if let Some(leaving) = leaving {

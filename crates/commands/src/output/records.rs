@@ -147,7 +147,7 @@ fn constraints(requires: &BTreeMap<String, String>, with: Option<&str>, apart: &
     text::short_cell(cell.as_bytes())
 }
 
-fn pairs<V: Display>(all: &BTreeMap<String, V>) -> String {
+pub(super) fn pairs(all: &BTreeMap<impl Display, impl Display>) -> String {
     let parts: Vec<_> = all.iter().map(|(name, value)| format!("{name}={value}")).collect();
     parts.join(" ")
 }

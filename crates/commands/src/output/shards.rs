@@ -1,13 +1,19 @@
-//! Rows of shard sets and of their shards. Their JSON is that of the HTTP API.
+//! Rows of shard sets and of their shards. Their JSON has the fields of the HTTP API.
+
+use std::{collections::BTreeMap, fmt::Display};
 
 use quorate_client::registry::shard_sets::{ChangedShards, ShardSetSummary};
-use quorate_core::{Key, Name, Record, Revision, streams::view::Route};
+use quorate_core::{Key, Name, PartitionNeeds, Record, Revision, streams::view::Route};
 use quorate_json::values::record_value;
 use serde::{Serialize, Serializer};
+use serde_json::json;
 
 use super::{
     Column::{self, Id, Left, Prose, Right, Text},
-    Row, text,
+    Row,
+    pools::units,
+    records::pairs,
+    text,
 };
 
 /// How many added shards, and how many removed ones, the text of a change lists. A dry run lists all.
@@ -21,6 +27,11 @@ pub(crate) struct SetRow {
     initial_count: u32,
     named: bool,
     options: Options,
+    needs: BTreeMap<String, u64>,
+    requires: BTreeMap<String, String>,
+    pool: Option<Name>,
+    tenant: Option<Name>,
+    sends_to: Vec<String>,
     workers: u32,
     serving: u32,
     loading: u32,
@@ -44,15 +55,27 @@ pub(crate) struct NamesRow {
     name: String,
     added: Vec<String>,
     removed: Vec<String>,
+    /// The shards that existed, and whose own needs have changed.
+    updated: Vec<String>,
     /// The size of the set afterwards.
     count: u32,
     /// `None` for a dry run.
     revision: Option<u64>,
 }
 
-/// A shard, as its route describes it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct ShardRow(pub(crate) Route);
+/// A shard: its route, and what else is known of it.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct ShardRow {
+    route: Route,
+    /// Where it differs from its set.
+    pub(crate) own: PartitionNeeds,
+    /// What it sends to, in addition to what its set does.
+    pub(crate) sends_to: Vec<String>,
+    /// Its reported load, in the unit of its set.
+    pub(crate) load: Option<f64>,
+    /// What it waits for, or what keeps it in place.
+    pub(crate) hold: Option<String>,
+}
 
 impl From<&ShardSetSummary> for SetRow {
     fn from(set: &ShardSetSummary) -> Self {
@@ -67,6 +90,11 @@ impl From<&ShardSetSummary> for SetRow {
                 release_deadline_ms: set.options.release_deadline_ms,
                 standbys: set.options.standbys,
             },
+            needs: set.needs.iter().map(|(name, amount)| (name.to_string(), amount)).collect(),
+            requires: set.requires.clone(),
+            pool: set.pool.clone(),
+            tenant: set.tenant.clone(),
+            sends_to: set.sends_to.clone(),
             workers: set.workers,
             serving: set.serving,
             loading: set.loading,
@@ -84,14 +112,19 @@ impl SetRow {
         text::count(self.count.into(), if self.named { "named shard" } else { "shard" })
     }
 
-    /// Describes the set in two lines.
+    /// Describes the set in a few lines.
     pub(crate) fn heading(&self) -> String {
         let mut shards = self.size();
         if self.splitting > 0 {
             shards += &format!(" (growing; {} yet to split)", self.splitting);
         }
         let workers = text::count(self.workers.into(), "worker");
-        format!("shard set {}: {shards}, {workers}\noptions: {}\n", self.name, self.options())
+        let mut heading =
+            format!("shard set {}: {shards}, {workers}\noptions: {}\n", self.name, self.options());
+        if !self.sends_to.is_empty() {
+            heading += &format!("sends to: {}\n", ids(&self.sends_to));
+        }
+        heading
     }
 
     /// Lists the options that are on, as the flags name them.
@@ -112,6 +145,9 @@ impl SetRow {
             }
         }
         parts.extend(self.options.standbys.map(|count| format!("standbys={count}")));
+        parts.extend(self.pool.as_ref().map(|pool| format!("pool={pool}")));
+        parts.extend(self.tenant.as_ref().map(|tenant| format!("tenant={tenant}")));
+        parts.extend(needs(&self.needs, &self.requires));
         if parts.is_empty() { "none".to_owned() } else { parts.join(" ") }
     }
 }
@@ -142,16 +178,17 @@ impl Row for SetRow {
 
 impl NamesRow {
     pub(crate) fn new(set: &Name, revision: Option<Revision>, change: ChangedShards) -> Self {
-        let ChangedShards { added, removed, count, .. } = change;
-        Self { name: set.to_string(), added, removed, count, revision: revision.map(Revision::get) }
+        let ChangedShards { added, removed, updated, count, .. } = change;
+        let revision = revision.map(Revision::get);
+        Self { name: set.to_string(), added, removed, updated, count, revision }
     }
 
     /// Lists the shards that come and go, and then counts them.
     pub(crate) fn lines(&self) -> String {
-        let Self { name: set, added, removed, count, revision } = self;
+        let Self { name: set, added, removed, updated, count, revision } = self;
         let listed_max = if revision.is_some() { LISTED_MAX } else { usize::MAX };
         let mut lines = Vec::new();
-        for (sign, names) in [('+', added), ('-', removed)] {
+        for (sign, names) in [('+', added), ('-', removed), ('~', updated)] {
             for name in names.iter().take(listed_max) {
                 lines.push(format!("{sign} {}", text::id(&format!("{set}/{name}"))));
             }
@@ -162,16 +199,63 @@ impl NamesRow {
 
         let has = if revision.is_some() { "has" } else { "would have" };
         let shards = text::count((*count).into(), "shard");
-        let changes = format!("{} added, {} removed", added.len(), removed.len());
+        let mut changes = format!("{} added, {} removed", added.len(), removed.len());
+        if !updated.is_empty() {
+            changes += &format!(", {} with changed needs", updated.len());
+        }
         lines.push(format!("shard set {set} {has} {shards}: {changes}"));
         lines.join("\n")
     }
 }
 
+impl ShardRow {
+    pub(crate) fn new(route: Route) -> Self {
+        Self { route, own: PartitionNeeds::default(), sends_to: Vec::new(), load: None, hold: None }
+    }
+
+    fn notes(&self) -> Vec<String> {
+        let route = &self.route;
+        let mut notes = Vec::new();
+        if !route.units.is_empty() {
+            notes.push(units(&route.units));
+        }
+        notes.extend(self.load.map(|load| format!("load {load}")));
+        notes.extend(needs(&self.own.needs, &self.own.requires));
+        if !self.sends_to.is_empty() {
+            notes.push(format!("sends to {}", ids(&self.sends_to)));
+        }
+
+        if route.served_by != route.partition {
+            notes.push(format!("part of {} until that splits", route.served_by));
+        } else if let Some(worker) = &route.moving_to {
+            notes.push(format!("moving to {worker}"));
+        } else {
+            notes.extend(self.hold.clone());
+        }
+        if !route.error.is_empty() {
+            notes.push(format!("last error: {}", route.error));
+        }
+        notes
+    }
+}
+
 impl Serialize for ShardRow {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let key = Key::of::<Route>(&self.0.partition);
-        record_value(&key, &Record::Route(self.0.clone().into())).serialize(serializer)
+        let key = Key::of::<Route>(&self.route.partition);
+        let mut row = record_value(&key, &Record::Route(self.route.clone().into()));
+        let known = [
+            ("needs", (!self.own.needs.is_empty()).then(|| json!(self.own.needs))),
+            ("requires", (!self.own.requires.is_empty()).then(|| json!(self.own.requires))),
+            ("sends_to", (!self.sends_to.is_empty()).then(|| json!(self.sends_to))),
+            ("load", self.load.map(|load| json!(load))),
+            ("hold", self.hold.as_ref().map(|hold| json!(hold))),
+        ];
+        for (field, value) in known {
+            if let Some(value) = value {
+                row[field] = value;
+            }
+        }
+        row.serialize(serializer)
     }
 }
 
@@ -181,21 +265,30 @@ impl Row for ShardRow {
     const ENDS_WITH_REMARK: bool = true;
 
     fn cells(&self) -> Vec<String> {
-        let route = &self.0;
+        let route = &self.route;
         let owner = route.owner.as_ref();
         let token = route.epoch.map(|epoch| epoch.token().to_string());
-        let target = route.moving_to.as_ref().map(|worker| format!("moving to {worker}"));
-        let parent = (route.served_by != route.partition)
-            .then(|| format!("part of {} until that splits", route.served_by));
-        let error = (!route.error.is_empty()).then(|| format!("last error: {}", route.error));
-        let notes: Vec<_> = [parent.or(target), error].into_iter().flatten().collect();
         vec![
             text::id(&route.partition.to_string()),
             route.state.as_str().to_owned(),
             text::or_dash(owner.map(|owner| owner.worker.as_str())),
             text::or_dash(token.as_deref()),
             text::or_dash(owner.map(|owner| owner.address.as_str())),
-            notes.join("; "),
+            self.notes().join("; "),
         ]
     }
+}
+
+/// Such as `needs gpu=1 requires disk=ssd`. `None` if both are empty.
+fn needs(
+    amounts: &BTreeMap<impl Display, u64>,
+    labels: &BTreeMap<String, String>,
+) -> Option<String> {
+    let parts = [("needs", pairs(amounts)), ("requires", pairs(labels))].into_iter();
+    let parts = parts.filter(|(_, list)| !list.is_empty());
+    parts.map(|(word, list)| format!("{word} {list}")).reduce(|one, other| one + " " + &other)
+}
+
+fn ids(ids: &[String]) -> String {
+    ids.iter().map(|id| text::id(id)).collect::<Vec<_>>().join(", ")
 }

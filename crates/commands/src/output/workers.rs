@@ -2,6 +2,8 @@
 //!
 //! The names of the JSON fields are an interface: fields are added, never renamed.
 
+use std::collections::BTreeMap;
+
 use quorate_client::FoundWorker;
 use quorate_json::values::WorkerRow;
 use serde::Serialize;
@@ -9,12 +11,23 @@ use serde::Serialize;
 use super::{
     Column::{self, Left, Right},
     Row,
-    records::{demand, percent},
+    records::{pairs, percent},
     text,
 };
 
 pub(crate) fn worker_row(found: &FoundWorker) -> WorkerRow {
-    WorkerRow::new(&found.name, &found.worker.value, found.load_ppm, found.partitions)
+    let row = WorkerRow::new(&found.name, &found.worker.value, found.load_ppm, found.partitions);
+    WorkerRow { units: found.units.clone(), ..row }
+}
+
+/// Formats a worker's capacity. A resource with named units lists them.
+fn capacity(row: &WorkerRow) -> String {
+    let mut amounts: BTreeMap<&str, String> =
+        row.capacity.iter().map(|(name, amount)| (name.as_str(), amount.to_string())).collect();
+    for (resource, names) in &row.units {
+        amounts.insert(resource.as_str(), format!("[{}]", names.join(",")));
+    }
+    if amounts.is_empty() { "-".to_owned() } else { pairs(&amounts) }
 }
 
 impl Row for WorkerRow {
@@ -40,7 +53,7 @@ impl Row for WorkerRow {
             self.partitions.to_string(),
             percent(self.load_ppm),
             self.address.clone(),
-            demand(&self.capacity),
+            capacity(self),
             text::or_dash(Some(labels.as_str()).filter(|labels| !labels.is_empty())),
         ]
     }
@@ -154,7 +167,8 @@ mod tests {
             address: "127.0.0.1:7400".into(),
             state: "active",
             session: Some("1.7".into()),
-            capacity: [("cpu_millis".to_owned(), 4_000)].into(),
+            capacity: [("cpu_millis".to_owned(), 4_000), ("gpu".to_owned(), 2)].into(),
+            units: [(quorate_core::Name::new("gpu").unwrap(), vec!["0".into(), "1".into()])].into(),
             labels: [("zone".to_owned(), "a".to_owned())].into(),
             components: Vec::new(),
             load_ppm: 500_000,
@@ -162,7 +176,16 @@ mod tests {
         };
         assert_eq!(
             row.cells(),
-            ["w1", "active", "1.7", "3", "50.0%", "127.0.0.1:7400", "cpu_millis=4000", "zone=a"]
+            [
+                "w1",
+                "active",
+                "1.7",
+                "3",
+                "50.0%",
+                "127.0.0.1:7400",
+                "cpu_millis=4000 gpu=[0,1]",
+                "zone=a"
+            ]
         );
     }
 

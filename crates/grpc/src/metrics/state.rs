@@ -308,19 +308,16 @@ impl Totals {
             needed += count;
         }
 
-        let mut used_ppm = 0_u64;
         for (id, load) in state.all::<Load>() {
             if let LoadId::Partition(id) = id
                 && sets.contains(&id.network)
             {
                 self.network(id.network.as_str()).observed.push(load.load_ppm);
-                used_ppm = used_ppm.saturating_add(load.load_ppm);
             }
         }
 
         let shards = Name::new(SHARDS).expect("the constant is a valid name");
-        self.demand.add(&Resources::from_iter([(shards.clone(), needed)]), 1);
-        self.observed.add(&Resources::from_iter([(shards, used_ppm.div_ceil(PPM))]), 1);
+        self.demand.add(&Resources::from_iter([(shards, needed)]), 1);
     }
 
     fn unsettled_partitions(&mut self, state: &State) {
@@ -444,7 +441,7 @@ impl Totals {
             ),
             gauges(
                 "quorate_partition_observed_load",
-                "Largest and mean load that the owners of a network's partitions have reported; 1 is fully busy.",
+                "Largest and mean load that the owners of a network's partitions have reported; 1 is fully busy, and a shard set has its own unit.",
                 observed,
             ),
             gauges("quorate_connection_status", "Connections by network and state.", connections),

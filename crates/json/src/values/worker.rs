@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use quorate_core::{
-    Name, Worker, internal::shard_set::shown_worker, registry::component::COMPONENT_LABEL,
+    Name, Worker,
+    internal::{lease::Units, shard_set::shown_worker},
+    registry::component::COMPONENT_LABEL,
 };
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -23,19 +25,22 @@ pub struct WorkerRow {
     pub session: Option<String>,
     /// The worker's capacity, by resource.
     pub capacity: BTreeMap<String, u64>,
+    /// The names of the units of those resources that have any.
+    #[serde(skip_serializing_if = "Units::is_empty")]
+    pub units: Units,
     /// The worker's labels, excluding those that name components.
     pub labels: BTreeMap<String, String>,
     /// The components that the worker can run. Empty if it declares none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub components: Vec<String>,
-    /// The last reported load, in parts per million.
+    /// Its load, in parts per million of its fair share.
     pub load_ppm: u64,
     /// Number of partitions that it owns.
     pub partitions: u32,
 }
 
 impl WorkerRow {
-    /// Builds the row of a worker with its load and partition count.
+    /// Builds the row of a worker with its load and partition count, and without named units.
     #[must_use]
     pub fn new(name: &Name, worker: &Worker, load_ppm: u64, partitions: u32) -> Self {
         let worker = shown_worker(worker);
@@ -52,6 +57,7 @@ impl WorkerRow {
             state: worker.state.as_str(),
             session: worker.session.map(|id| id.to_string()),
             capacity: amounts(&worker.capacity),
+            units: Units::new(),
             labels,
             components,
             load_ppm,

@@ -51,8 +51,8 @@ export const share = (value) => `${Math.round(100 * value)}%`;
 export const count = (value, noun) =>
   `${number(value)} ${noun}${value === 1 ? "" : noun.endsWith("s") ? "es" : "s"}`;
 
-/** Parts per million as percent. */
-export const percent = (ppm) => `${(ppm / 10_000).toFixed(1)}%`;
+/** Parts per million as percent, rounded down as the command line does. */
+export const percent = (ppm) => `${(Math.floor(ppm / 1_000) / 10).toFixed(1)}%`;
 
 /** Bytes in the largest unit that fits. */
 export function bytes(value) {
@@ -68,6 +68,10 @@ export function bytes(value) {
 /** An object as `name=value` pairs. */
 export const pairs = (values) =>
   Object.entries(values ?? {}).map(([name, value]) => `${name}=${value}`).join(" ");
+
+/** Named units by resource, such as `gpu=[0,1]`. */
+export const unitNames = (units) =>
+  Object.entries(units ?? {}).map(([resource, names]) => `${resource}=[${names}]`).join(" ");
 
 /** Compares texts so that `w2` comes before `w10`. */
 export const naturalOrder = new Intl.Collator("en", { numeric: true }).compare;

@@ -38,7 +38,7 @@ export async function readExplanation(partition, access, signal, route) {
   return [
     el("h2", {}, "Why is it here?"),
     el("p", {}, "It runs on ", el("strong", {}, worker), hasTraffic ? `, with ${byteRate(traffic)} of cross-worker traffic. ` : ". ",
-      `The worker's load is ${percent(load)}; its fair share is ${percent(fair)}.`),
+      `The worker's load is ${percent(load)} of its fair share.`),
     leaving && el("p", { class: "warn" }, `It is moving: ${leaving} still owns it.`),
     el("h2", {}, "Why not elsewhere?"),
     elsewhere,

@@ -2,7 +2,7 @@
 
 import { partitionsAddress } from "./addresses.js";
 import { callCoordinator, callList, follow, poll, retry } from "./api.js";
-import { clock, el, number, pairs, percent, soon } from "./dom.js";
+import { clock, el, number, pairs, percent, soon, unitNames } from "./dom.js";
 import { holdTable } from "./explanation.js";
 import { expandable, explainWorker } from "./panel.js";
 import { Records } from "./records.js";
@@ -23,16 +23,17 @@ export async function workers(place, signal, access) {
     { name: "State", value: (row) => row.state, cell: (row) => el("span", { class: row.state === "active" ? "good" : "warn" }, row.state) },
     { name: "Partitions", value: (row) => row.partitions, cell: access.readsAny("networks") ? owned : null, isNumber: true },
     { name: "Load", value: (row) => row.load_ppm, cell: (row) => percent(row.load_ppm), isNumber: true },
-    { name: "Observed", value: (row) => row.observed?.load_ppm ?? 0, cell: (row) => (row.observed ? percent(row.observed.load_ppm) : ""), isNumber: true },
     { name: "Usage", value: (row) => pairs(row.observed?.usage), isOptional: true },
     { name: "Address", value: (row) => row.address },
     { name: "Capacity", value: (row) => pairs(row.capacity), isOptional: true },
+    { name: "Units", value: (row) => unitNames(row.units), isOptional: true },
     { name: "Components", value: (row) => row.components?.join(" "), isOptional: true },
     { name: "Labels", value: (row) => pairs(row.labels), isOptional: true },
   ], { key: (row) => row.name, version: (row) => `${row.state} ${row.partitions}`, empty: "No workers. Start one with `quorate worker run --name NAME --components FILE`." });
   const cordoned = el("p", { class: "warn", id: "cordons" });
+  const legend = el("p", { class: "soft" }, "A load of 100% is a worker's fair share among the workers that can run the same partitions.");
   const holds = holdTable();
-  place.append(el("h1", {}, "Workers"), table.element, cordoned, holds.element);
+  place.append(el("h1", {}, "Workers"), table.element, legend, cordoned, holds.element);
   const ofNetworks = (path, body) => access.readsAny("networks") && callList(path, body, signal);
   await poll(async () => {
     const [list, cordons, loads, held] = await Promise.all([

@@ -1,4 +1,4 @@
-// One network. A shard set has only its partitions; a dataflow network also has its health, graph, dead letters and connections.
+// One network. A dataflow network has its health, graph, dead letters, partitions and connections. A shard set has its own view.
 
 import { partitionLink } from "./addresses.js";
 import { call, poll, retry } from "./api.js";
@@ -10,13 +10,13 @@ import { Drawing } from "./drawing.js";
 import { PagedList } from "./pager.js";
 import { explainProcess } from "./panel.js";
 import { showPartitions } from "./partitions.js";
+import { pathTable } from "./paths.js";
 import { Records } from "./records.js";
-import { optionalTable } from "./table.js";
+import { shardSet } from "./shard-set.js";
 
 /** Networks with more processes are drawn by partition, and those with more partitions are not drawn. */
 const BOXES_MAX = 2_000;
 const KINDS = ["network", "partition", "throughput"];
-const PATH_LEVELS = { up: "good", connecting: "warn", pending: "soft" };
 
 /**
  * @param {string} name
@@ -30,7 +30,7 @@ export async function network(name, place, signal, access) {
   if (sets.length === 0) return dataflow(name, { title, place }, signal, access);
 
   update(title, [el("h1", {}, name), el("span", { class: "soft" }, sets[0].named ? "Named shard set" : "Shard set")]);
-  return showPartitions(name, place, signal, access);
+  return shardSet(name, place, signal, access);
 }
 
 /**
@@ -148,14 +148,3 @@ function grouped(partitions, { processes, findings }) {
     return [partition.id, { partition, finding: findings.find((it) => own.has(it)), edges: new Map(), blockedBy: [], failures: 0 }];
   }));
 }
-
-/** @type {(end: { worker: string, address: string } | null) => string} */
-const endpoint = (end) => (end ? `${end.worker} (${end.address})` : "");
-
-const pathTable = () => optionalTable("Paths", [
-  { name: "Connection", value: (path) => path.connection },
-  { name: "State", value: (path) => path.state, cell: (path) => el("span", { class: PATH_LEVELS[path.state] ?? "bad" }, path.state) },
-  { name: "Sender", value: (path) => endpoint(path.sender) },
-  { name: "Receiver", value: (path) => endpoint(path.receiver) },
-  { name: "Error", value: (path) => path.error, isProse: true, isOptional: true },
-], { key: (path) => path.connection, version: (path) => path.state, pageSize: 25 });

@@ -3,10 +3,11 @@
 import { networkLink, partitionsAddress } from "./addresses.js";
 import { call, orIfMissing, poll } from "./api.js";
 import { STATES } from "./census.js";
-import { badge, clock, el, facts, pairs, percent, soon, update } from "./dom.js";
+import { badge, clock, el, facts, pairs, percent, soon, unitNames, update } from "./dom.js";
 import { holdTable, readExplanation } from "./explanation.js";
 import { WHOLE_HISTORY, replay, withinHistory } from "./replay.js";
 import { standbyNames } from "./routes.js";
+import { readSet } from "./shard-set.js";
 import { stateLabel } from "./states.js";
 import { readAll } from "./store.js";
 import { optionalTable } from "./table.js";
@@ -63,20 +64,23 @@ export async function partition(id, place, signal, access) {
 async function read(id, signal) {
   const value = async (kind) => (await readAll(kind, { name: id, isPrefix: false }, signal))[0]?.value;
   const { routes: [route] } = await call("partition/list-routes", { partition: id }, signal).catch(orIfMissing({ routes: [] }));
-  const [record, load] = await Promise.all([value("partition"), value("load")]);
+  const [record, load, own] = await Promise.all([value("partition"), value("load"), value("partition_needs")]);
   if (!route || !record) return null;
+  const isShard = route.named || route.shard_count > 0;
+  const set = isShard ? await readSet(record.network, signal) : null;
   const { holds } = await call("ownership/holds", { partition: id }, signal).catch(orIfMissing({ holds: [] }));
-  return { route, record, load, holds };
+  return { route, record, load, holds, set, own };
 }
 
-/** @param {{ route: any, record: any, load: any }} partition */
-function describe({ route, record, load }) {
+/** @param {{ route: any, record: any, load: any, set: any, own: any }} partition `own`: where a shard differs from its `set`. */
+function describe({ route, record, load, set, own }) {
   const { owner, shard_count: shardCount } = route;
   const isShard = route.named || shardCount > 0;
   return facts({
     Owner: owner ? el("a", { href: partitionsAddress({ worker: owner.worker }) }, owner.worker) : "none",
     Address: owner?.address,
     "Fencing token": owner && route.token,
+    Units: unitNames(route.units),
     "Moving to": route.moving_to,
     Standbys: standbyNames(route),
     "Given back by": route.failed_on,
@@ -85,13 +89,17 @@ function describe({ route, record, load }) {
     [isShard ? "Shard set" : "Network"]: networkLink(record.network),
     Keys: shardCount && `CRC-32 modulo ${shardCount} is ${route.shards.join(" or ")}`,
     "Keys still in": route.served_by !== route.partition && route.served_by,
-    "Observed load": load && percent(load.load_ppm),
+    "Observed load": load && (isShard ? String(load.load_ppm / 1_000_000) : percent(load.load_ppm)),
     "Anti-affinity": record.apart.join(" "),
-    Resources: !isShard && pairs(record.demand),
-    "Required labels": !isShard && pairs(record.requires),
+    Resources: pairs(isShard ? overridden(set?.needs, own?.needs) : record.demand),
+    Pool: set?.pool,
+    "Required labels": pairs(isShard ? overridden(set?.requires, own?.requires) : record.requires),
     Processes: !isShard && record.processes.join(", "),
   });
 }
+
+/** A shard's needs or labels. An override of 0 or "" removes one. */
+const overridden = (ofSet, own) => Object.fromEntries(Object.entries({ ...ofSet, ...own }).filter(([, value]) => value));
 
 const historyTable = () => optionalTable("History", [
   { name: "Time", value: (row) => row.timeMs, cell: (row) => clock(row.timeMs) },

@@ -5,7 +5,7 @@
 import { partitionLink, readQuery, writeQuery } from "./addresses.js";
 import { call, orIfMissing, poll } from "./api.js";
 import { STATES, readCensus, total, totalCounts } from "./census.js";
-import { count, el, naturalOrder, number, update } from "./dom.js";
+import { count, el, naturalOrder, number, unitNames, update } from "./dom.js";
 import { stateLabel } from "./states.js";
 import { Table, matcher } from "./table.js";
 
@@ -29,6 +29,7 @@ const COLUMNS = [
   { name: "Owner", value: (route) => route.owner?.worker },
   { name: "Token", value: (route) => route.owner && route.token },
   { name: "Address", value: (route) => route.owner?.address, isOptional: true },
+  { name: "Units", value: (route) => unitNames(route.units), isOptional: true },
   { name: "Standbys", value: standbyNames, isOptional: true },
   { name: "Keys still in", value: (route) => (route.served_by === route.partition ? "" : route.served_by), isOptional: true },
   { name: "Moving to", value: (route) => route.moving_to, isOptional: true },

@@ -154,7 +154,7 @@ async function countByWorkers(set, signal) {
   const countAll = () => countRecords({ kind: "partition", prefix: set ? `${set}/` : "" }, signal);
   for (;;) {
     const all = await countAll();
-    const { workers, revision } = await callList("worker/list", {}, signal);
+    const { workers, revision } = await callList("worker/list", { without_loads: true }, signal);
     // The two calls read different revisions, so they fit together only if no partition came or went.
     if (all !== await countAll()) continue;
 

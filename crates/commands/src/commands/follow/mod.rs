@@ -6,23 +6,27 @@
 //! ```
 //!
 //! Invariants: the underlying watch has no gaps, so the output adds up to the list at every
-//! revision shown. If history was lost in between, the difference to a new snapshot is shown. A
-//! list supports `--watch` by implementing [`RecordList`]. This module must not know how rows are
+//! revision shown. Only what a list refreshes may be up to a second older. If history was lost in between, the difference to a
+//! new snapshot is shown. A list supports `--watch` by implementing [`RecordList`]. This module must not know how rows are
 //! formatted.
 
 mod rows;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use anyhow::Result;
 use quorate_client::{
-    WatchEvent,
+    Client, Error, WatchEvent,
     internal::{Mirror, Records, watch_from_snapshot},
 };
-use quorate_core::{Filter, Key, Record};
+use quorate_core::{Filter, Key, Record, Revision};
 use serde::Serialize;
+use tokio::time::{Instant, sleep_until};
 
 pub(super) use self::rows::{
     Allocations, Connections, Entries, Networks, Partitions, Pools, Sessions, Settings, Shards,
@@ -36,6 +40,9 @@ use crate::{
     },
     signals::until_stopped,
 };
+
+/// The least time between two calls of [`RecordList::refresh`].
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A list whose rows are derived from records.
 pub(super) trait RecordList {
@@ -61,6 +68,11 @@ pub(super) trait RecordList {
 
     /// Builds a row. Returns `None` if the row does not exist (any more).
     fn row(&self, id: &Self::Id, records: &Records) -> Option<Self::Row>;
+
+    /// Reads the parts of rows that only a coordinator can derive from the records, and returns the affected rows.
+    async fn refresh(&mut self, _client: &Client) -> Result<Vec<Self::Id>, Error> {
+        Ok(Vec::new())
+    }
 }
 
 /// A watched list, with the rows as last printed.
@@ -125,15 +137,33 @@ async fn show<L: RecordList>(context: &Context, list: L) -> Result<()>
 where
     L::Row: Clone + Serialize,
 {
-    let mut watch = watch_from_snapshot(&context.client()?, list.filter());
+    let client = context.client()?;
+    let mut watch = watch_from_snapshot(&client, list.filter());
     let mut followed = ShownList::new(list);
     let mut output: Option<Shown> = None;
+    let mut revision = Revision::default();
+    let mut refresh_at = Instant::now();
+    let mut is_stale = false;
     loop {
-        let event = watch.next().await.map_err(|error| context.explain(&error))?;
-        let revision = event.revision();
-        if !followed.apply(event) {
-            continue;
+        tokio::select! {
+            event = watch.next() => {
+                let event = event.map_err(|error| context.explain(&error))?;
+                let at = event.revision();
+                if !followed.apply(event) {
+                    continue;
+                }
+                revision = at;
+                is_stale = true;
+            }
+            () = sleep_until(refresh_at), if is_stale => {}
         }
+        if Instant::now() >= refresh_at {
+            let refreshed = followed.list.refresh(&client).await;
+            followed.touched.extend(refreshed.map_err(|error| context.explain(&error))?);
+            refresh_at = Instant::now() + REFRESH_INTERVAL;
+            is_stale = false;
+        }
+
         let rows = followed.differing();
         match &mut output {
             Some(output) => output.changes(context.output, revision, &rows)?,

@@ -1,12 +1,14 @@
-//! The lists that support `--watch`, and how their rows derive from records. Pure.
+//! The lists that support `--watch`, and how their rows derive from records.
 
 use std::{collections::BTreeMap, ops::Bound, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use quorate_client::{NetworkNumbers, internal::view_filter, sessions::FoundSession};
+use quorate_client::{
+    Client, Error, FoundWorker, NetworkNumbers, internal::view_filter, sessions::FoundSession,
+};
 use quorate_core::{
-    AllocationId, Connection, ConnectionId, ConnectionState, Filter, Key, KeyRange, Kind, Load,
-    LoadId, Name, Network, Partition, PartitionId, Pool, Record, RecordValue, SessionId, Worker,
+    AllocationId, Connection, ConnectionId, ConnectionState, Filter, Key, KeyRange, Kind, Name,
+    Network, Partition, PartitionId, Pool, Record, RecordValue, SessionId, Worker,
     cluster::setting::{SETTINGS, definition},
     internal::shard_set::former,
     streams::view::{Grant, Path, Route},
@@ -73,7 +75,7 @@ impl RecordList for Shards {
     }
 
     fn row(&self, id: &PartitionId, records: &Records) -> Option<ShardRow> {
-        value::<Route>(records, id).cloned().map(ShardRow)
+        value::<Route>(records, id).cloned().map(ShardRow::new)
     }
 }
 
@@ -209,6 +211,8 @@ impl RecordList for Networks {
 #[derive(Default)]
 pub(in crate::commands) struct Workers {
     owned: BTreeMap<Name, u32>,
+    /// The latest list from a coordinator. No record has a worker's load or its units.
+    listed: BTreeMap<Name, FoundWorker>,
 }
 
 impl RecordList for Workers {
@@ -235,23 +239,24 @@ impl RecordList for Workers {
                 }
                 before.into_iter().chain(after).collect()
             }
-            Kind::Load => match key.id::<Load>() {
-                Some(LoadId::Worker(name)) => vec![name],
-                _ => Vec::new(),
-            },
+            Kind::Load => Vec::new(),
             _ => key.id::<Worker>().into_iter().collect(),
         }
     }
 
     fn row(&self, name: &Name, records: &Records) -> Option<WorkerRow> {
         let Record::Worker(worker) = &records.get(&Key::worker(name))?.value else { return None };
-        let load = records.get(&Key::load(&LoadId::Worker(name.clone())));
-        let load_ppm = match load.map(|record| &record.value) {
-            Some(Record::Load(load)) => load.load_ppm,
-            _ => 0,
-        };
+        let listed = self.listed.get(name);
+        let load_ppm = listed.map_or(0, |found| found.load_ppm);
+        let units = listed.map(|found| found.units.clone()).unwrap_or_default();
         let partitions = self.owned.get(name).copied().unwrap_or(0);
-        Some(WorkerRow::new(name, worker, load_ppm, partitions))
+        Some(WorkerRow { units, ..WorkerRow::new(name, worker, load_ppm, partitions) })
+    }
+
+    async fn refresh(&mut self, client: &Client) -> Result<Vec<Name>, Error> {
+        let workers = client.list_workers().await?.value;
+        self.listed = workers.into_iter().map(|found| (found.name.clone(), found)).collect();
+        Ok(self.listed.keys().cloned().collect())
     }
 }
 

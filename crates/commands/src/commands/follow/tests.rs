@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use quorate_client::WatchedChange;
 use quorate_core::{
-    Entry, Load, LoadId, Name, Owner, Partition, PartitionId, PartitionState, Resources, Revision,
-    SessionId, Versioned, Worker, WorkerState,
+    Entry, Name, Owner, Partition, PartitionId, PartitionState, Resources, Revision, SessionId,
+    Versioned, Worker, WorkerState,
 };
 
 use super::*;
@@ -77,7 +77,7 @@ fn a_new_snapshot_shows_the_difference_only() {
 }
 
 #[test]
-fn a_workers_row_follows_what_it_owns_and_its_load() {
+fn a_workers_row_follows_what_it_owns() {
     let session = SessionId::default();
     let mut followed = ShownList::new(Workers::default());
     let worker = Worker {
@@ -105,9 +105,6 @@ fn a_workers_row_follows_what_it_owns_and_its_load() {
     put(&mut followed, &key, Record::Partition(Arc::new(partition(owner))));
     let row = shown(&mut followed);
     assert_eq!((row[0].0, row[0].1[3].as_str()), (Mark::Changed, "1"));
-    let load = Key::load(&LoadId::Worker(name("w")));
-    put(&mut followed, &load, Record::Load(Load { load_ppm: 500_000 }));
-    assert_eq!(shown(&mut followed)[0].1[4], "50.0%");
     put(&mut followed, &key, Record::Partition(Arc::new(partition(None))));
     assert_eq!(shown(&mut followed)[0].1[3], "0");
 }

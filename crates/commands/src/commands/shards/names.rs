@@ -12,7 +12,7 @@ use quorate_core::{Name, PartitionId};
 
 use super::list_file::{self, BadLine, Lines, List, looks_like_id};
 use crate::{
-    args::{ShardNames, ShardsSync},
+    args::{ShardNames, ShardNeeds, ShardsSync},
     context::Context,
     explain::explain,
     failure::Failure,
@@ -23,15 +23,28 @@ use crate::{
 const LIST_MIB_MAX: u64 = 64;
 const VERBATIM_HINT: &str = "if the names really are like that, add --verbatim";
 
-pub(super) async fn add(context: &Context, args: ShardNames, mode: Lines) -> Result<()> {
-    check_names(&args)?;
+/// Refuses names that are invalid, or probably a mistake.
+pub(super) fn check_new(args: &ShardNames, mode: Lines) -> Result<(), Failure> {
+    check_names(args)?;
     let doubt = args.names.iter().find_map(|name| Some((name, looks_like_id(&args.set, name)?)));
     if let Some((name, cause)) = doubt.filter(|_| mode == Lines::Checked) {
-        return Err(Failure::usage(format!("{name:?}: {cause}")).hint(VERBATIM_HINT).into());
+        return Err(Failure::usage(format!("{name:?}: {cause}")).hint(VERBATIM_HINT));
     }
+    Ok(())
+}
 
-    let done = context.client()?.add_shards(&args.set, args.names).await;
-    let done = done.map_err(|error| context.explain(&error))?;
+pub(super) async fn add(
+    context: &Context,
+    args: ShardNames,
+    needs: &ShardNeeds,
+    resets_needs: bool,
+) -> Result<()> {
+    let mut call = context.client()?.add_shards(&args.set, args.names);
+    call = call.needs(needs.amounts()?).requires(needs.labels()?);
+    if resets_needs {
+        call = call.reset_needs();
+    }
+    let done = call.await.map_err(|error| context.explain(&error))?;
     print(context, &NamesRow::new(&args.set, Some(done.revision()), done.value))
 }
 

@@ -308,7 +308,7 @@ impl Lock<'_> {
             return Ok(Vec::new());
         }
         // Owners without components do not use the worker library, and keep no state here.
-        let workers = client.list_workers().await?.value.into_iter();
+        let workers = client.list_workers().without_loads().await?.value.into_iter();
         let late = workers
             .filter(|it| owners.contains(&it.name) && names_components(&it.worker.value.labels));
         Ok(late.map(|it| it.name).collect())

@@ -24,9 +24,15 @@ pub(super) async fn run(context: &Context, command: WorkerCommand) -> Result<()>
             follow::follow(context, follow::Workers::default()).await
         }
         WorkerCommand::List(_) => list(context).await,
-        WorkerCommand::Drain(args) => drain::drain(context, &args).await,
-        WorkerCommand::Undrain { name } => drain::undrain(context, &name).await,
-        WorkerCommand::Cordon(args) => drain::cordon(context, &args).await,
+        WorkerCommand::Drain { workers, options } => match &workers.name {
+            Some(name) => drain::drain(context, name, &options).await,
+            None => drain::drain_labelled(context, &workers.labels()?, &options).await,
+        },
+        WorkerCommand::Undrain(workers) => match &workers.name {
+            Some(name) => drain::undrain(context, name).await,
+            None => drain::undrain_labelled(context, &workers.labels()?).await,
+        },
+        WorkerCommand::Cordon { name, options } => drain::cordon(context, &name, &options).await,
         WorkerCommand::Uncordon { name } => policies::uncordon(context, &name).await,
         WorkerCommand::Cordons => policies::cordons(context).await,
         WorkerCommand::Evict { name } => {
@@ -43,12 +49,7 @@ async fn list(context: &Context) -> Result<()> {
     let client = context.client()?;
     let found = client.list_workers().await.map_err(|error| context.explain(&error))?.value;
     let loads = policies::if_available(context, worker_loads(&client).await)?;
-    observed::print(
-        context.output,
-        &found.iter().map(worker_row).collect::<Vec<_>>(),
-        |row| &row.name,
-        &loads,
-    )
+    observed::workers(context.output, &found.iter().map(worker_row).collect::<Vec<_>>(), &loads)
 }
 
 #[derive(Serialize)]

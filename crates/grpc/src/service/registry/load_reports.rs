@@ -24,8 +24,9 @@ use futures::future::{Either, select};
 use parking_lot::Mutex;
 use quorate_control::coordinator::Coordinator;
 use quorate_core::{
-    Command, Key, Kind, Load, LoadId, Origin, PartitionId, PartitionState, Record,
+    Command, Key, Kind, Load, LoadId, Name, Origin, PartitionId, PartitionState, Record,
     RecordValue as _, Request, Revision, SessionId, State, Throughput,
+    internal::shard_set::ShardSet,
 };
 use quorate_platform::{log, task::inherit};
 use quorate_replica::{outcome::Unanswered, periodic::Periodic};
@@ -40,8 +41,10 @@ const BATCH_BYTES_MAX: u64 = 1 << 20;
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// A load is written again when it differs from the last written one by at least 1/`SHARE` of it.
 const SHARE: u64 = 20;
-/// The difference must also be at least this many parts per million.
-const DIFFERENCE_MIN_PPM: u64 = 10_000;
+/// The difference must also be at least 1/`NOISE` of a full load. For a set, whose unit is unknown, that is the mean of its
+/// reported loads.
+const NOISE: u64 = 100;
+const FULL_PPM: u64 = 1_000_000;
 
 /// The reports that are not written yet. Clones share the buffer.
 #[derive(Debug, Clone, Default)]
@@ -125,7 +128,8 @@ impl LoadReports {
     async fn write(&self, coordinator: &Coordinator, mut reported: BTreeMap<Key, Report>) {
         let (changes_max, due) = {
             let state = &coordinator.view().state;
-            reported.retain(|key, reported| due(state, key, reported));
+            let means = means_of_sets(state, &reported);
+            reported.retain(|key, reported| due(state, &means, key, reported));
             (state.settings().command_changes_max, reported)
         };
         let batch = BATCH_MAX.min(usize::try_from(changes_max).unwrap_or(BATCH_MAX));
@@ -218,12 +222,30 @@ pub(crate) fn fits(state: &State, by: SessionId, id: &PartitionId, seen: &Throug
     holds(state, by, &LoadId::Partition(id.clone())) && seen.fits(partition, &network.spec)
 }
 
+/// Returns the mean of the loads in `reports` for each set.
+fn means_of_sets(state: &State, reports: &BTreeMap<Key, Report>) -> BTreeMap<Name, u64> {
+    let mut sums = BTreeMap::<Name, (u128, u128)>::new();
+    for (key, report) in reports {
+        if let Record::Load(load) = &report.record
+            && let Some(LoadId::Partition(id)) = key.id::<Load>()
+        {
+            let (sum, count) = sums.entry(id.network).or_default();
+            *sum += u128::from(load.load_ppm);
+            *count += 1;
+        }
+    }
+    sums.retain(|name, _| ShardSet::get(state, name).is_some());
+    let mean = |sum: u128, count: u128| u64::try_from(sum / count).unwrap_or(u64::MAX);
+    sums.into_iter().map(|(name, (sum, count))| (name, mean(sum, count))).collect()
+}
+
 /// Returns whether a report is still valid and differs enough to be written.
-fn due(state: &State, key: &Key, reported: &Report) -> bool {
+fn due(state: &State, means: &BTreeMap<Name, u64>, key: &Key, reported: &Report) -> bool {
     let partition = match key.id::<Load>() {
         Some(LoadId::Partition(id)) if key.kind == Kind::Load => Some(id),
         _ => key.id::<Throughput>(),
     };
+    let full_ppm = partition.as_ref().and_then(|id| means.get(&id.network)).unwrap_or(&FULL_PPM);
     let changed = partition.and_then(|id| state.get(&Key::partition(&id)).map(|it| it.modified));
     let changed = changed.unwrap_or_default();
     // A record written before the partition changed is stale.
@@ -234,7 +256,8 @@ fn due(state: &State, key: &Key, reported: &Report) -> bool {
             (Record::Load(now), written) => {
                 let written = written.and_then(Load::of).copied();
                 let of = key.id::<Load>();
-                of.is_some_and(|of| holds(state, reported.by, &of)) && is_significant(written, *now)
+                of.is_some_and(|of| holds(state, reported.by, &of))
+                    && is_significant(written, *now, *full_ppm)
             }
             (Record::Throughput(now), written) => {
                 let of = key.id::<Throughput>();
@@ -246,9 +269,9 @@ fn due(state: &State, key: &Key, reported: &Report) -> bool {
 }
 
 /// Returns whether a load differs enough from the last written one.
-fn is_significant(written: Option<Load>, now: Load) -> bool {
+fn is_significant(written: Option<Load>, now: Load, full_ppm: u64) -> bool {
     written.is_none_or(|written| {
-        let enough = (written.load_ppm / SHARE).max(DIFFERENCE_MIN_PPM);
+        let enough = (written.load_ppm / SHARE).max(full_ppm / NOISE).max(1);
         now.load_ppm.abs_diff(written.load_ppm) >= enough
     })
 }
@@ -260,8 +283,8 @@ mod tests {
     #[test]
     fn only_what_changed_enough_is_written() {
         let load = |load_ppm| Load { load_ppm };
-        let significant = |written, now| is_significant(Some(load(written)), load(now));
-        assert!(is_significant(None, load(0)), "the first");
+        let significant = |written, now| is_significant(Some(load(written)), load(now), FULL_PPM);
+        assert!(is_significant(None, load(0), FULL_PPM), "the first");
         assert!(!significant(500_000, 500_000));
         assert!(!significant(500_000, 524_999) && significant(500_000, 525_000));
         assert!(!significant(500_000, 475_001) && significant(500_000, 475_000));
@@ -270,5 +293,18 @@ mod tests {
             "little of little is little"
         );
         assert!(significant(u64::MAX, 0) && significant(0, u64::MAX));
+    }
+
+    #[test]
+    fn whether_a_load_of_a_set_is_written_does_not_depend_on_its_unit() {
+        for unit in [1, 1_000, 1_000_000_000] {
+            let load = |number: u64| Load { load_ppm: number * unit };
+            let significant =
+                |written, now| is_significant(Some(load(written)), load(now), 1_000 * unit);
+            assert!(!significant(1_000, 1_049) && significant(1_000, 1_050));
+            assert!(!significant(1, 10) && significant(1, 11));
+        }
+        let idle = Load { load_ppm: 0 };
+        assert!(!is_significant(Some(idle), idle, 0));
     }
 }

@@ -88,6 +88,11 @@ pub(crate) trait List: Clone + Send + Sync + 'static {
         false
     }
 
+    /// Returns other records that each page visits in full.
+    fn also_visits(&self) -> Option<KeyRange> {
+        None
+    }
+
     fn read(&self, state: &State, header: Header, pager: &mut Pager) -> Outcome<Self>;
 }
 
@@ -127,6 +132,7 @@ async fn unpaged<L: List>(
     let is_filtered = !caller.identity.visible(&view.state, &needs)?.covers(&needs);
     let extent = if is_filtered { Extent::ALL } else { Extent::page(list.limit().unwrap_or(0)) };
     let cost = if list.is_indexed() { Some(PART) } else { extent.cost(&view.state, &range) };
+    let cost = cost.max(cost_of_visiting(&view.state, list.also_visits().as_ref()));
     drop(view);
     let now_ms = reader.coordinator().now_ms();
     let read = move |state: &State, header, visible| {
@@ -136,6 +142,10 @@ async fn unpaged<L: List>(
         list.read(state, Some(header), &mut pager)
     };
     caller.fit(|| run(reader, &caller, &needs, cost, read.clone())).await.map(Response::new)
+}
+
+fn cost_of_visiting(state: &State, range: Option<&KeyRange>) -> Option<u64> {
+    Extent::ALL.cost(state, range?)
 }
 
 /// Runs a read that `Reader::view` has authorized on the latest state, which is at least as fresh.
@@ -181,6 +191,7 @@ struct Page {
     needs: [Need; 1],
     scans: bool,
     is_indexed: bool,
+    also_visits: Option<KeyRange>,
     read: Box<ReadList>,
 }
 
@@ -254,6 +265,7 @@ impl Lists {
             needs: [list.need()?],
             scans: list.scans(),
             is_indexed: list.is_indexed(),
+            also_visits: list.also_visits(),
             read: Box::new(move |state, header, pager| {
                 pager.now_ms = now_ms;
                 list.read(state, header, pager).map(wrap)
@@ -269,6 +281,7 @@ impl Lists {
     ) -> Result<v1::ListPageResponse, Status> {
         let (view, header) = self.reader.view(options, caller, &page.needs).await?;
         let cost = page.cost(&view.state, &caller.identity.visible(&view.state, &page.needs)?);
+        let cost = cost.max(cost_of_visiting(&view.state, page.also_visits.as_ref()));
         drop(view);
         if let Some(token) = &page.token {
             token.check_cluster(&header)?;

@@ -1,12 +1,18 @@
 //! The lists of workers, cordons and sessions.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use quorate_core::{
-    Key, KeyRange, Kind, LoadId, Name, Need, Record, SessionId, State, Worker,
-    internal::{partial, policy::cordons},
+    Key, KeyRange, Kind, Name, Need, Record, SessionId, State, Worker,
+    internal::{needs::units_of_worker, partial, policy::cordons},
 };
-use quorate_proto::{ConvertError, convert::record::record, v1};
+use quorate_plan::cluster::worker_loads;
+use quorate_proto::{
+    ConvertError,
+    convert::{needs::unit_names, record::record},
+    v1,
+};
+use tonic::Status;
 
 use super::{
     Header, List, Outcome,
@@ -21,7 +27,15 @@ impl List for v1::ListWorkersRequest {
         Ok(KeyRange::all(Kind::Worker))
     }
 
+    fn also_visits(&self) -> Option<KeyRange> {
+        (!self.without_loads).then(|| KeyRange::all(Kind::Partition))
+    }
+
     fn read(&self, state: &State, header: Header, pager: &mut Pager) -> Outcome<Self> {
+        let loads = match self.without_loads {
+            true => BTreeMap::new(),
+            false => worker_loads(state).map_err(|error| Status::internal(error.to_string()))?,
+        };
         let mut sessions = HashMap::new();
         let workers = pager.records(state, &self.range()?, |key, found| {
             let (name, session) = (key.id::<Worker>()?, found.value.session());
@@ -29,7 +43,8 @@ impl List for v1::ListWorkersRequest {
             Some(v1::WorkerSummary {
                 worker: Some(record(key, found)),
                 partitions: counts.and_then(|it| it.get(&name).copied()).unwrap_or(0),
-                load_ppm: load(state, name),
+                load_ppm: loads.get(&name).copied().unwrap_or(0),
+                units: units_of_worker(state, &name).map(unit_names).unwrap_or_default(),
             })
         });
         Ok(v1::ListWorkersResponse { header, workers })
@@ -106,11 +121,4 @@ fn owned(state: &State, session: SessionId) -> HashMap<Name, u32> {
         }
     }
     counts
-}
-
-fn load(state: &State, name: Name) -> u64 {
-    match state.get(&Key::load(&LoadId::Worker(name))).map(|record| &record.value) {
-        Some(Record::Load(load)) => load.load_ppm,
-        _ => 0,
-    }
 }
