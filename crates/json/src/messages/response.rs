@@ -16,6 +16,7 @@ use quorate_proto::{
     convert::{
         connection::read_with_status,
         name,
+        needs::read_units,
         record::{keyed_record, keyed_revisions, resources},
     },
     v1,
@@ -265,7 +266,8 @@ fn worker(summary: v1::WorkerSummary) -> Result<Value, ConvertError> {
     let name = name(&key.text(), "worker")?;
     let fields = match &record.value {
         Record::Worker(worker) => {
-            json!(WorkerRow::new(&name, worker, summary.load_ppm, summary.partitions))
+            let row = WorkerRow::new(&name, worker, summary.load_ppm, summary.partitions);
+            json!(WorkerRow { units: read_units(summary.units, "units")?, ..row })
         }
         other => record_value(&key, other),
     };
