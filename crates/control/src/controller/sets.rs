@@ -1,5 +1,7 @@
 //! Tests of all controllers on shard sets: placement, changes of single partitions, their cost, and conversion.
 
+mod loads;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{

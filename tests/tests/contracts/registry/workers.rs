@@ -79,9 +79,9 @@ async fn workers_register_are_listed_drain_and_leave() {
     assert_error(&taken, Code::AlreadyExists, Reason::AlreadyExists);
     until_state(one, |state| state.bound_to(session).is_some_and(|held| held.len() == 3)).await;
 
-    let list = second.list(v1::ListWorkersRequest { read: None }).await.unwrap().into_inner();
+    let list = second.list(v1::ListWorkersRequest::default()).await.unwrap().into_inner();
     let [summary] = &list.workers[..] else { panic!("{list:?}") };
-    assert_eq!((summary.partitions, summary.load_ppm), (2, 0));
+    assert_eq!((summary.partitions, summary.load_ppm), (2, 1_000_000));
     let record = summary.worker.clone().unwrap();
     assert_eq!(record.version, 1, "the same registration again changes nothing: {again}");
     let Some(v1::record::Value::Worker(worker)) = record.value else { panic!("{record:?}") };
@@ -136,8 +136,8 @@ async fn loads_are_accepted_only_from_holders_and_small_changes_are_not_written(
     report(&workers, session, &[("net/0", 90_000)]).await.unwrap();
     until_state(one, |state| load(state, "net/0") == Some(90_000)).await;
     assert_eq!(written(&one.view().state), (Some(500_000), Some(90_000)));
-    let list = registering.list(v1::ListWorkersRequest { read: None }).await.unwrap().into_inner();
-    assert_eq!(list.workers[0].load_ppm, 500_000);
+    let list = registering.list(v1::ListWorkersRequest::default()).await.unwrap().into_inner();
+    assert_eq!(list.workers[0].load_ppm, 1_000_000, "the only worker has its fair share");
 
     // Only the session that holds a worker or partition may report its load.
     let foreign = report(&workers, other, &[("w", 1)]).await.unwrap_err();

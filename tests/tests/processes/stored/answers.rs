@@ -92,6 +92,11 @@ pub(crate) fn compare_except(
             // Later releases add settings.
             today.retain(|now| shown.iter().any(|was| was["name"] == now["name"]));
             today.iter_mut().for_each(undo_new_default);
+        } else if line == "worker list" {
+            // Releases up to 0.6.0 showed two other figures as a worker's load. `watch` compares the stored reports.
+            for worker in shown.iter_mut().filter_map(Value::as_object_mut) {
+                worker.retain(|field, _| !field.ends_with("load_ppm"));
+            }
         } else if line == "status" {
             // These change when the feature level is raised. `store::compare_state` checks them.
             for (status, was) in today.iter_mut().zip(&shown) {

@@ -1,6 +1,7 @@
 //! The partition registry: workers, ownership and placement.
 
 mod drain;
+mod needs;
 mod network;
 mod plan;
 mod policies;

@@ -110,12 +110,18 @@ fn reported_loads_are_listed_beside_the_declared_ones() {
         let load = (LoadId::Partition(PartitionId::parse("net/0").unwrap()), 950_000);
         client.report_loads(session, vec![load]).await.unwrap();
     });
-    for list in [["partition", "list"], ["worker", "list"]] {
-        until_blocking("the report is written", || {
-            cluster.json(&list)[0]["observed_load_ppm"] == 950_000
-        });
-        assert!(cluster.run(&list).text(0).contains("95.0%"));
-    }
+    until_blocking("the report is written", || {
+        cluster.json(&["partition", "list"])[0]["observed_load_ppm"] == 950_000
+    });
+    assert!(cluster.run(&["partition", "list"]).text(0).contains("95.0%"));
+
+    // The only worker has its fair share, whatever it reports.
+    let workers = cluster.run(&["worker", "list"]).text(0).to_owned();
+    assert_eq!(
+        (workers.matches('%').count(), workers.contains(" 100.0% ")),
+        (1, true),
+        "{workers}"
+    );
 }
 
 #[test]

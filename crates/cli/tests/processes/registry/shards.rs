@@ -16,7 +16,7 @@ fn shards(cluster: &Cluster, line: &str) -> Ran {
 }
 
 /// Returns the JSON body of the response.
-fn post(cluster: &Cluster, path: &str, body: &Value) -> Value {
+pub(super) fn post(cluster: &Cluster, path: &str, body: &Value) -> Value {
     let address = cluster.member(2)["metrics"].as_str().unwrap().split('/').nth(2).unwrap();
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(DEADLINE)).unwrap();

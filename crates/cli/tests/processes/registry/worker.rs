@@ -84,7 +84,7 @@ fn workers_acquire_and_release_partitions_leave_and_expire() {
     let workers = cluster.json(&["worker", "list"]);
     let expected = serde_json::json!({
         "name": "w1", "address": "127.0.0.1:7400", "state": "active",
-        "session": partitions[0]["session"], "load_ppm": 0, "partitions": 2, "labels": {"zone": "a"},
+        "session": partitions[0]["session"], "load_ppm": 1_000_000, "partitions": 2, "labels": {"zone": "a"},
         "capacity": {"cpu_millis": 4000, "memory_bytes": 8_589_934_592_u64},
     });
     assert_eq!(workers, [expected]);

@@ -72,7 +72,7 @@ fn replaced(state: &State) -> BTreeSet<Name> {
     replaced
 }
 
-/// Finds workers whose load exceeds `health_load_ppm_max`.
+/// Finds workers whose own report of their utilization exceeds `health_load_ppm_max`.
 pub(super) fn load(context: &HealthContext, _: &mut Ages) -> Findings {
     let max = context.state().settings().health_load_ppm_max;
     let mut findings = Findings::new();
@@ -82,7 +82,7 @@ pub(super) fn load(context: &HealthContext, _: &mut Ages) -> Findings {
             && load.load_ppm > max
         {
             let percent = load.load_ppm / 10_000;
-            let message = format!("its load is {percent} % of its capacity");
+            let message = format!("it reports that it uses {percent}% of its CPU");
             let severity = Severity::Warning;
             let finding = Finding { value: load.load_ppm, ..Finding::new(severity, message) };
             findings.insert(name.to_string(), finding);

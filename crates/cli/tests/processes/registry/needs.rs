@@ -1,0 +1,138 @@
+//! Needs, connections and loads of shard sets, and the commands that operate their workers. The workers use heartbeats.
+
+use quorate_testkit::internal::until_blocking;
+use serde_json::{Value, json};
+
+use super::shards::post;
+use crate::harness::{Cluster, Ran};
+
+/// Workers that send their heartbeats when the test waits for something, and release at once.
+struct Workers<'a> {
+    cluster: &'a Cluster,
+    requests: Vec<Value>,
+}
+
+impl Workers<'_> {
+    /// Sends heartbeats until `holds`. Each worker reports the load of `in/hot` as 900, and that of other shards as 50.
+    fn until(&mut self, what: &str, holds: impl Fn() -> bool) {
+        until_blocking(what, || {
+            for request in &mut self.requests {
+                let response = post(self.cluster, "partition/heartbeat", request);
+                let shards = response["shards"].as_array().unwrap_or_else(|| panic!("{response}"));
+                let load = |shard: &Value| {
+                    let load = if shard["partition"] == "in/hot" { 900 } else { 50 };
+                    json!({"partition": shard["partition"], "load": load})
+                };
+                let released = |shard: &Value| json!({"partition": shard["partition"], "token": shard["token"], "type": "released"});
+                request["loads"] = shards.iter().map(load).collect();
+                request["reports"] =
+                    shards.iter().filter(|shard| shard["release"] == true).map(released).collect();
+                request["cursor"] = response["cursor"].clone();
+            }
+            holds()
+        });
+    }
+}
+
+fn run(cluster: &Cluster, line: &str) -> Ran {
+    cluster.run(&line.split(' ').collect::<Vec<_>>())
+}
+
+fn worker(name: &str, host: &str) -> Value {
+    json!({
+        "set": "in", "name": name, "address": format!("{name}:1"), "wait_ms": 1,
+        "labels": {"host": host}, "resources": {"gpu": ["0"]},
+    })
+}
+
+/// Returns the shard with this name, as `shards show` has it.
+fn shard(cluster: &Cluster, name: &str) -> Value {
+    let shown = cluster.json(&["shards", "show", "in"]).remove(0);
+    let mut routes = shown["routes"].as_array().unwrap().iter();
+    routes.find(|route| route["partition"] == format!("in/{name}")).unwrap().clone()
+}
+
+#[test]
+fn needs_and_connections_are_declared_changed_and_shown() {
+    let cluster = Cluster::start();
+    let text = |line| run(&cluster, line).text(0).to_owned();
+    text("pool create licences --capacity licence=[l1]");
+    text("shards create in --named --pool licences --needs licence=1");
+    text("shards create totals 2");
+    run(&cluster, "shards create in --named --needs licence=2").fails(1, &["quorate shards set"]);
+    run(&cluster, "shards add in a --needs gpu").fails(2, &["RESOURCE=AMOUNT"]);
+    run(&cluster, "shards add in a --needs gpu=1 --needs gpu=2").fails(2, &["gpu is given twice"]);
+    run(&cluster, "shards update in").fails(2, &["an option is required"]);
+
+    text("shards add in a");
+    let changed = text("shards add in a --needs gpu=1 --requires host=m7");
+    assert!(changed.starts_with("~ in/a\n"), "{changed}");
+    let mut workers = Workers { cluster: &cluster, requests: vec![worker("w1", "m7")] };
+    workers.until("the shard is granted", || !shard(&cluster, "a")["owner"].is_null());
+    assert_eq!(shard(&cluster, "a")["units"], json!({"gpu": ["0"], "licence": ["l1"]}));
+    assert_eq!(cluster.json(&["worker", "list"])[0]["units"], json!({"gpu": ["0"]}));
+    text("shards add in b");
+    workers.until("the wait is explained", || {
+        shard(&cluster, "b")["hold"].as_str().is_some_and(|hold| hold.contains("pool licences"))
+    });
+
+    assert_eq!(text("shards connect in totals"), "in now sends to totals\n");
+    assert_eq!(text("shards connect in totals"), "in already sends to totals\n");
+    text("shards connect in/a totals/1");
+    run(&cluster, "shards connect in absent").fails(3, &["absent"]);
+    let shown = text("shards get in");
+    for part in [
+        "pool=licences needs licence=1\nsends to: totals\n",
+        "gpu=[0],licence=[l1]",
+        "needs gpu=1 requires host=m7; sends to totals/1",
+    ] {
+        assert!(shown.contains(part), "{part:?} in {shown}");
+    }
+    assert_eq!(cluster.json(&["shards", "disconnect", "in", "totals"])[0]["changed"], true);
+    assert_eq!(cluster.json(&["shards", "disconnect", "in", "totals"])[0]["changed"], false);
+
+    let changed = text("shards update in --needs licence=0 --no-pool");
+    assert_eq!(changed, "options of shard set in: named\n");
+    workers.until("the other shard is granted", || !shard(&cluster, "b")["owner"].is_null());
+}
+
+#[test]
+fn a_noisy_shard_gets_its_own_worker_and_a_machine_is_drained_by_label() {
+    let cluster = Cluster::start();
+    let text = |line| run(&cluster, line).text(0).to_owned();
+    let counts = || -> Vec<Value> {
+        cluster.json(&["worker", "list"]).iter().map(|row| row["partitions"].clone()).collect()
+    };
+    text("settings set load_report_interval_ms 100");
+    text("shards create in --named");
+    let requests = vec![worker("w1", "m7"), worker("w2", "m7"), worker("w3", "m8")];
+    let mut workers = Workers { cluster: &cluster, requests };
+    workers.until("all are registered", || counts().len() == 3);
+    text("shards add in hot a b");
+
+    run(&cluster, "partition pin in/a in/b --alone").fails(2, &["one partition"]);
+    workers.until("the loads are stored", || {
+        ["hot", "a", "b"].iter().all(|name| !shard(&cluster, name)["load"].is_null())
+    });
+    assert!(text("partition list").contains(" 900 "));
+    let owner = shard(&cluster, "hot")["owner"]["worker"].take();
+    let listed = cluster.json(&["worker", "list"]);
+    let load = &listed.iter().find(|row| row["name"] == owner).unwrap()["load_ppm"];
+    assert_eq!(
+        load.as_u64().map(|ppm| (ppm + 500) / 1_000),
+        Some(2_700),
+        "900 of a third of 1,000"
+    );
+    assert_eq!(&cluster.json(&["partition", "explain", "in/hot"])[0]["load_ppm"], load);
+
+    run(&cluster, "worker drain --label host=m9").fails(3, &["host=m9"]);
+    run(&cluster, "worker drain in.w1 --label host=m7").fails(2, &["--label"]);
+    let drained = cluster.json(&["worker", "drain", "--label", "host=m7"]);
+    assert_eq!(drained[0]["workers"], json!(["in.w1", "in.w2"]));
+    workers.until("the machine is empty", || counts() == [0, 0, 3]);
+
+    assert!(text("worker undrain --label host=m7").starts_with("workers in.w1, in.w2 back in"));
+    text("partition pin in/hot --to in.w3 --alone");
+    workers.until("the noisy shard is alone", || counts()[2] == 1);
+    assert_eq!(shard(&cluster, "hot")["owner"]["worker"], "in.w3");
+}
