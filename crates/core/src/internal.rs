@@ -46,7 +46,7 @@ pub use crate::{
     },
     registry::{
         policy::timing,
-        unsettled::{owned_by, unsettled},
+        unsettled::{moving, owned_by, unsettled},
     },
     sessions::{
         apply::eviction::{Eviction, is_evicted},
@@ -90,8 +90,20 @@ pub mod status {
 pub mod lease {
     pub use crate::allocations::grant::{
         ALLOWANCE_MS, Acquire, DEFAULT_TENANT, JOB_FIELD_BYTES_MAX, PoolCommand, USES_MAX, Units,
-        Use, awaits_holder, command_variables, covers, is_lease, removed_units, status_of,
-        tenant_of, union, units_of, waits_for_grant,
+        Use, awaits_holder, can_restore, command_variables, covers, is_lease, removed_units,
+        status_of, tenant_of, union, units_of, waits_for_grant,
+    };
+}
+
+/// What partitions need, whether they have it, and the units that their owners hold.
+pub mod needs {
+    pub use crate::{
+        allocations::{
+            clearance::{Awaited, Clearance},
+            holding::{holding_of, is_outdated, records_of_grant, units_of_worker},
+            needs::{Needs, limit_on, source_of},
+        },
+        base::level::WITH_NEEDS,
     };
 }
 
@@ -99,6 +111,10 @@ pub mod lease {
 pub mod link {
     pub use crate::connections::link::{
         DEAD_MS, LINKS_MAX, LinkCommand, Trust, broken, incoming, outgoing, troubled, unknown,
+    };
+    pub use crate::connections::{
+        apply::link::skipped_link_reports,
+        edge::{EDGES_MAX, PEERS_MAX, SortedReports, edges_from, hosts, sort_peer_reports},
     };
 }
 
@@ -108,7 +124,10 @@ pub mod shard_set {
         base::level::WITH_SETS,
         dataflow::apply::former_set::create,
         registry::{
-            apply::set::{check_no_remnant, require_named, size_after},
+            apply::{
+                set::{check_no_remnant, require_named, size_after},
+                worker::is_registered,
+            },
             set::{
                 Members, SHARDS, SHARDS_MAX, ShardSet, definition_key, former, has_options,
                 lineage, names, options_of, refuse_as_network,
@@ -192,13 +211,13 @@ pub mod policy {
         labels::{NETWORK_VALUE, names_networks, network_label, serves, service_labels},
         options::{HOLD_MS_MAX, ownership_options},
         policy::{
-            Breaker, Continuity, FAILED_SESSIONS_MAX, Handoff, Lifetime, Motion, PROBATION_CRASHES,
-            PartitionFacts, PolicyCommand, PolicyRecord, PolicyStep, Purpose, SUSPECT_CRASHES,
-            Share, Standing, StateLoss, Suspect, WARM_UP_LABEL, active, breaker, continuity,
-            cordons, digest, due, expects_worker, has_announced_stop, is_cordoned, is_enabled,
-            is_owed, is_served, is_stopping, is_warming_up, lifetime, needs_gate, needs_room,
-            of_partition, of_partitions, of_partitions_where, plans_shares, serves_any, share_of,
-            suspects,
+            Breaker, Continuity, Drain, FAILED_SESSIONS_MAX, Handoff, Lifetime, Motion,
+            PROBATION_CRASHES, PartitionFacts, PolicyCommand, PolicyRecord, PolicyStep, Purpose,
+            SUSPECT_CRASHES, Share, Standing, StateLoss, Suspect, WARM_UP_LABEL, active, alone,
+            breaker, continuity, cordons, digest, due, expects_worker, has_announced_stop,
+            is_cordoned, is_enabled, is_owed, is_served, is_stopping, is_warming_up, lifetime,
+            needs_gate, needs_room, of_partition, of_partitions, of_partitions_where, plans_shares,
+            reserved_for, serves_any, share_of, suspects,
         },
     };
 
@@ -215,7 +234,7 @@ pub mod policy {
 pub mod room {
     pub use crate::{
         base::level::WITH_ROOM,
-        registry::room::{Room, is_protected, safe_cordon, without_room},
+        registry::room::{Lack, Room, is_protected, safe_cordon, without_room},
     };
 }
 

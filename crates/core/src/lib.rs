@@ -56,6 +56,8 @@ pub use access::{
 pub use allocations::grant::{
     AllocationStatus, Job, PoolChange, PoolUnits, RevocationCause, TenantChange,
 };
+pub use allocations::holding::Holding;
+pub use allocations::needs::PartitionNeeds;
 pub use allocations::pool::{
     Allocation, AllocationGrant, AllocationState, Holder, Pool, PoolPolicy, Preemption, Tenant,
 };
@@ -77,6 +79,7 @@ pub use connections::connection::{
     CONNECTION_ERROR_BYTES_MAX, Connection, ConnectionAction, ConnectionEnd, ConnectionObservation,
     ConnectionPolicy, ConnectionReport, ConnectionState, ConnectionStatus, ConnectionStep,
 };
+pub use connections::edge::{Edge, EdgeEnd, EdgeId, PeerReport};
 pub use connections::link::{Link, LinkEnd, LinkId, LinkReport, LinkState};
 pub use dataflow::network::described::DescribedPartitions;
 pub use dataflow::throughput::{EdgeThroughput, ProcessThroughput, Throughput};

@@ -6,11 +6,15 @@
 
 use super::{AccountName, Attribution, Need, Right, Role, listing::Visible, permission::is_within};
 use crate::{
-    allocations::{grant::PoolCommand, pool::Holder},
+    allocations::{grant::PoolCommand, needs::source_of, pool::Holder},
     base::{
         id::SessionId,
         key::{AllocationId, Key, KeyRange, Kind, LoadId},
         name::Name,
+    },
+    registry::{
+        policy::PolicyCommand,
+        set::{Set, SetCommand, ShardSetOptions},
     },
     store::{
         command::{ApplyNetwork, Command},
@@ -90,8 +94,42 @@ pub(super) fn authorize_targets(
         Command::ApplyNetwork(network) => may_charge(state, account, network),
         Command::ReshapeNetwork(it) => may_charge(state, account, &it.network),
         Command::DefineNetwork(it) => may_charge(state, account, &it.network),
+        Command::Set(SetCommand::Create { options, .. }) => {
+            may_charge_set(state, account, &Set::default(), options)
+        }
+        Command::Policy(PolicyCommand::Configure(name, change)) => {
+            let Some(set) = state.value(&Key::set(name)) else { return Ok(()) };
+            may_charge_set(state, account, set, change)
+        }
+        Command::Set(SetCommand::Add { name, needs, .. }) if !needs.needs.is_empty() => {
+            let pool = state.value::<Set>(&Key::set(name)).and_then(|set| set.pool.as_ref());
+            pool.map_or(Ok(()), |pool| may_use_pool(state, account, pool))
+        }
         _ => Ok(()),
     }
+}
+
+/// Checks that `account` may use a set's pool if it changes what the set takes from it, and the tenant if it changes that.
+fn may_charge_set(
+    state: &State,
+    account: &AccountName,
+    stored: &Set,
+    change: &ShardSetOptions,
+) -> Result<(), Rejection> {
+    let changed = stored.with(change);
+    let Some((pool, tenant)) = source_of(&changed) else { return Ok(()) };
+    if source_of(&changed) != source_of(stored) {
+        may_use_pool(state, account, &pool)?;
+        may_use_tenant(state, account, &pool, &tenant)
+    } else if changed.needs != stored.needs {
+        may_use_pool(state, account, &pool)
+    } else {
+        Ok(())
+    }
+}
+
+fn may_use_pool(state: &State, account: &AccountName, pool: &Name) -> Result<(), Rejection> {
+    state.allows(account, [&Need::of(Right::Write, Key::pool(pool))])
 }
 
 /// Checks that `account` may use the network's tenant. A network may always keep its current

@@ -14,7 +14,7 @@ use crate::{
     allocations::pool::Allocation,
     base::{key::Key, name::Name},
     registry::{policy::LostPools, set},
-    store::{record::Network, state::State},
+    store::state::State,
 };
 
 /// A network that loses or regains a pool.
@@ -71,9 +71,8 @@ fn uses(state: &State) -> BTreeSet<(Name, Name)> {
         held.filter_map(|(id, it)| Some((it.holder.network()?.clone(), id.pool))).collect();
     for name in set::names(state) {
         let lost = state.policy(&LostPools(&name)).into_iter().flatten();
-        let network = state.value::<Network>(&Key::network(&name));
-        let named = network.and_then(|network| network.spec.policy.pool.as_ref());
-        uses.extend(lost.chain(named).map(|it| (name.clone(), it.clone())));
+        let named = state.source(&name).map(|(pool, _)| pool);
+        uses.extend(lost.cloned().chain(named).map(|pool| (name.clone(), pool)));
     }
     // The partitions of a deleted network may still have allocations.
     uses.retain(|(network, _)| state.get(&set::definition_key(state, network)).is_some());

@@ -138,8 +138,11 @@ impl Command {
             }
             Self::DefineNetwork(command) => (command.network.needs(), vec![]),
             Self::DeleteNetwork { name } => one(Admin, Key::network(name)),
+            Self::Set(SetCommand::Create { name, options, count: _ }) => {
+                (to_define(name, options.pool.as_ref()), vec![])
+            }
             Self::Set(
-                SetCommand::Create { name, .. }
+                SetCommand::Add { name, .. }
                 | SetCommand::Change { name, .. }
                 | SetCommand::Sync { name, .. }
                 | SetCommand::Delete(name),
@@ -158,7 +161,7 @@ impl Command {
             | Self::OpenSessionOnce { .. }
             | Self::OpenProtectedSession { .. } => (vec![], vec![]),
             Self::CloseSession { id } | Self::Evict(Eviction::Closed(id)) => (vec![], vec![*id]),
-            Self::RegisterWorker(command) => {
+            Self::RegisterWorker(command) | Self::RegisterWithUnits(command, _) => {
                 (vec![Need::of(Write, Key::worker(&command.name))], vec![command.session])
             }
             Self::DrainWorker { name, drain: _ } => one(Write, Key::worker(name)),
@@ -183,7 +186,12 @@ impl Command {
             Self::Policy(command) => command.needs(),
             Self::Pool(command) => command.needs(),
             // It affects only the links of that session's workers.
-            Self::Link(LinkCommand::Report(session, _)) => (vec![], vec![*session]),
+            Self::Link(LinkCommand::Report(session, _) | LinkCommand::ReportPeers(session, _)) => {
+                (vec![], vec![*session])
+            }
+            Self::Link(LinkCommand::Connect(id) | LinkCommand::Disconnect(id)) => {
+                (id.ends().map(|end| Need::of(Admin, Key::network(end.set()))).into(), vec![])
+            }
             // The rest is what coordinators do automatically.
             Self::Evict(Eviction::Session(_))
             | Self::ExpireSession { .. }
@@ -239,9 +247,16 @@ impl PolicyCommand {
             Self::Ready(id, session) => {
                 (vec![Need::of(Right::Write, Key::partition(id))], vec![*session])
             }
-            Self::Resize(set, _) | Self::Configure(set, _) => {
-                (vec![Need::of(Right::Admin, Key::network(set))], vec![])
+            // It takes the worker away from all other sets and networks too.
+            Self::PinAlone(id, worker) => {
+                let partition = Need::of(Right::Admin, Key::partition(id));
+                (vec![partition, Need::of(Right::Write, Key::worker(worker))], vec![])
             }
+            Self::DrainAll(names, _) => {
+                (names.iter().map(|it| Need::of(Right::Write, Key::worker(it))).collect(), vec![])
+            }
+            Self::Resize(set, _) => (to_define(set, None), vec![]),
+            Self::Configure(set, change) => (to_define(set, change.pool.as_ref()), vec![]),
             Self::Declare(session, _) | Self::Crashed(session) | Self::Died(session, _) => {
                 (vec![], vec![*session])
             }
@@ -274,7 +289,7 @@ impl PoolCommand {
             }
             // It affects only the grants of that session.
             Self::Report(session, _) => (vec![], vec![*session]),
-            Self::Restore(_) | Self::Enforce(_) => {
+            Self::Restore(_) | Self::Enforce(_) | Self::Return(_) => {
                 (vec![Need::of_area(Right::Admin, Area::Members)], vec![])
             }
         }
@@ -294,10 +309,14 @@ impl EtcdCommand {
 
 impl ApplyNetwork {
     fn needs(&self) -> Vec<Need> {
-        let pool = self.spec.policy.pool.as_ref();
-        let pool = pool.map(|pool| Need::of(Right::Write, Key::pool(pool)));
-        iter::once(Need::of(Right::Admin, Key::network(&self.name))).chain(pool).collect()
+        to_define(&self.name, self.spec.policy.pool.as_ref())
     }
+}
+
+/// Returns the accesses for defining a set or network that takes resources from `pool`.
+fn to_define(name: &Name, pool: Option<&Name>) -> Vec<Need> {
+    let pool = pool.map(|pool| Need::of(Right::Write, Key::pool(pool)));
+    iter::once(Need::of(Right::Admin, Key::network(name))).chain(pool).collect()
 }
 
 impl Transaction {

@@ -15,11 +15,12 @@ use crate::{
         extensible::{Since, extensible},
         id::{Epoch, Revision, SessionId},
         key::{AllocationId, Key},
-        level::{WITH_AWAITED_RAW_GRANTS, WITH_JOBS, WITH_LEASES, WITH_REMOVED_UNITS},
+        level::{WITH_AWAITED_RAW_GRANTS, WITH_JOBS, WITH_LEASES, WITH_NEEDS, WITH_REMOVED_UNITS},
         name::Name,
         resources::Resources,
     },
     keys::reserved::options_key,
+    sessions::apply::eviction::is_evicted,
     store::{record::Entry, state::State},
 };
 
@@ -45,7 +46,7 @@ named_enums! {
         Idle = "idle",
         /// Somebody other than its holder has released it.
         Released = "released",
-        /// Its partition needs other resources now.
+        /// Its partition or its network needs other resources now.
         Changed = "changed",
     }
 }
@@ -143,6 +144,9 @@ pub enum PoolCommand {
     AcquireFor(Acquire, Box<Job>),
     /// Creates a pool unless it exists. The reply counts the pools that were created.
     CreateIfAbsent(Name, Box<PoolChange>),
+    /// Returns the grants of partitions to the queue, because no worker can take those, or their network cannot be completed. An
+    /// owner is first asked to release its partition.
+    Return(Vec<(AllocationId, Epoch)>),
 }
 
 /// A request for a lease.
@@ -191,14 +195,28 @@ pub fn is_lease(state: &State, id: &AllocationId) -> bool {
     status_of(state, id).is_some_and(AllocationStatus::is_lease)
 }
 
-/// Returns whether no deadline ends the grant of an allocation, because its holder may still use it: a lease, or a raw request.
+/// Returns whether no deadline ends the grant of an allocation, because its holder may still use it. Below feature level 13, that
+/// holds only for leases.
 #[must_use]
 pub fn awaits_holder(state: &State, id: &AllocationId) -> bool {
-    is_lease(state, id) || is_awaited_raw_request(state, id)
+    is_lease(state, id) || awaits_all_holders(state)
 }
 
-pub(crate) fn is_awaited_raw_request(state: &State, id: &AllocationId) -> bool {
-    state.level() >= WITH_AWAITED_RAW_GRANTS && state.allocation(id).is_some_and(|it| !it.required)
+pub(crate) fn awaits_all_holders(state: &State) -> bool {
+    state.level() >= WITH_AWAITED_RAW_GRANTS
+}
+
+/// Returns whether the revocation of a grant can be cancelled. Only a preemption can, while the holder's session is still renewed.
+/// The owner of a partition that was asked to release it may have stopped already.
+#[must_use]
+pub fn can_restore(state: &State, id: &AllocationId) -> bool {
+    let Some(allocation) = state.allocation(id) else { return false };
+    let cause = status_of(state, id).and_then(|status| status.cause);
+    let is_final = allocation.required && state.level() >= WITH_NEEDS;
+
+    !is_final
+        && cause.is_none_or(|cause| cause == RevocationCause::Preempted)
+        && allocation.session().is_some_and(|session| !is_evicted(state, session))
 }
 
 /// Returns the units of a pool, if it has any.
@@ -233,12 +251,15 @@ pub fn removed_units(state: &State, pool: &Name) -> BTreeMap<AllocationId, Resou
     removed
 }
 
-/// Returns whether a network's partitions run only with their grants.
+/// Returns whether a network's partitions run only with their grants. Below feature level 13, that is an option.
 #[must_use]
 pub fn waits_for_grant(state: &State, network: &Name) -> bool {
     #[derive(Deserialize)]
     struct Part {
         wait_for_grant: bool,
+    }
+    if state.level() >= WITH_NEEDS {
+        return state.get(&Key::network(network)).is_some();
     }
     let entry = state.value::<Entry>(&Key::entry(options_key(network)));
     entry

@@ -76,7 +76,7 @@ pub struct Allocation {
     pub waiting_since_ms: u64,
     /// The current lifecycle state.
     pub state: AllocationState,
-    /// Whether a network's policy requires the allocation for a partition, as opposed to a client
+    /// Whether a set or network requires the allocation for a partition, as opposed to a client
     /// requesting it.
     pub required: bool,
 }
@@ -93,12 +93,15 @@ impl Allocation {
         }
     }
 
-    /// Returns the session that the allocation or its grant is bound to.
+    /// Returns the session that the allocation or its grant is bound to. `None` while a partition waits for it, or has no owner.
     #[must_use]
     pub fn session(&self) -> Option<SessionId> {
         match self.holder {
             Holder::Session(session) => Some(session),
-            Holder::Partition(_) => self.grant().map(|grant| grant.session),
+            Holder::Partition(_) => self
+                .grant()
+                .map(|grant| grant.session)
+                .filter(|it| *it != AllocationGrant::NO_SESSION),
         }
     }
 }
@@ -108,8 +111,8 @@ impl Allocation {
 pub enum Holder {
     /// The allocation is deleted when this session ends.
     Session(SessionId),
-    /// The allocation is deleted with this partition. Its grant ends with the partition's
-    /// ownership, and it then waits for a new grant.
+    /// The allocation is deleted with this partition. The partition keeps the grant when it
+    /// changes owners, unless no worker can take it.
     Partition(PartitionId),
 }
 
@@ -160,9 +163,15 @@ pub struct AllocationGrant {
     /// The grant's fencing token. It increases with every grant and is never reused.
     pub epoch: Epoch,
     /// The session that holds the grant: the holder's, or that of the partition's owner.
+    /// While the partition has no owner, it is [`Self::NO_SESSION`].
     pub session: SessionId,
     /// When it was granted, milliseconds since 1970.
     pub at_ms: u64,
+}
+
+impl AllocationGrant {
+    /// Stands for the session of a grant whose partition has no owner. No session has this id.
+    pub const NO_SESSION: SessionId = SessionId::LOWEST;
 }
 
 /// The reason why a grant is revoked: another tenant is below its guarantee.

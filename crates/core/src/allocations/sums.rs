@@ -8,7 +8,8 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use crate::{
     allocations::{
-        grant::AllocationStatus,
+        grant::{AllocationStatus, Units},
+        holding::Holding,
         pool::{Allocation, Holder},
     },
     base::{
@@ -19,7 +20,7 @@ use crate::{
     connections::link::LinkIndex,
     registry::{set::Members, unsettled::Unsettled},
     store::{
-        record::{Network, Partition, PartitionState, Record},
+        record::{Partition, PartitionState, Record},
         state::State,
     },
 };
@@ -147,13 +148,17 @@ pub(crate) struct Usage {
     sizes: imbl::OrdMap<Name, (u32, Members)>,
     /// The number of pools.
     count: usize,
-    /// The networks that name each pool, for pools that any network names.
+    /// The sets and networks that name each pool, for pools that any of them names.
     networks: imbl::OrdMap<Name, imbl::OrdSet<Name>>,
     pub(crate) unsettled: Unsettled,
     pub(crate) links: LinkIndex,
     /// The granted units (pool, resource and name), each with the key of its allocation's status.
-    pub(crate) units: imbl::OrdMap<(Name, Name, String), Key>,
+    pub(crate) units: HeldUnits,
+    /// The units of workers that partitions hold (worker, resource and name), each with the key of its holding.
+    pub(crate) worker_units: HeldUnits,
 }
+
+type HeldUnits = imbl::OrdMap<(Name, Name, String), Key>;
 
 impl Usage {
     /// Updates the totals when a record is created, changed or deleted.
@@ -170,16 +175,26 @@ impl Usage {
             Some(Record::Allocation(allocation)) => self.remove_allocation(key, allocation),
             Some(Record::Partition(partition)) => self.remove_partition(partition),
             Some(Record::Pool(_)) => self.count -= 1,
-            Some(Record::AllocationStatus(status)) => self.remove_units(key, status),
-            Some(Record::Network(network)) => self.remove_network(key, network),
+            Some(Record::AllocationStatus(status)) => {
+                free(&mut self.units, key, granted(key, status))
+            }
+            Some(Record::Holding(holding)) => free(&mut self.worker_units, key, held(holding)),
+            Some(Record::Network(network)) => {
+                self.remove_user(key, network.spec.policy.pool.as_ref())
+            }
+            Some(Record::Set(set)) => self.remove_user(key, set.pool.as_ref()),
             _ => {}
         }
         match after {
             Some(Record::Allocation(allocation)) => self.add_allocation(key, allocation),
             Some(Record::Partition(partition)) => self.add_partition(partition),
             Some(Record::Pool(_)) => self.count += 1,
-            Some(Record::AllocationStatus(status)) => self.add_units(key, status),
-            Some(Record::Network(network)) => self.add_network(key, network),
+            Some(Record::AllocationStatus(status)) => {
+                take(&mut self.units, key, granted(key, status))
+            }
+            Some(Record::Holding(holding)) => take(&mut self.worker_units, key, held(holding)),
+            Some(Record::Network(network)) => self.add_user(key, network.spec.policy.pool.as_ref()),
+            Some(Record::Set(set)) => self.add_user(key, set.pool.as_ref()),
             _ => {}
         }
     }
@@ -196,21 +211,6 @@ impl Usage {
         *size = if is_added { *size + 1 } else { size.saturating_sub(1) };
         if *size == 0 {
             self.sizes.remove(&id.network);
-        }
-    }
-
-    fn add_units(&mut self, key: &Key, status: &AllocationStatus) {
-        for unit in units(key, status) {
-            self.units.insert(unit, key.clone());
-        }
-    }
-
-    fn remove_units(&mut self, key: &Key, status: &AllocationStatus) {
-        for unit in units(key, status) {
-            // If the unit passes to another grant in this revision, that change may have come first.
-            if self.units.get(&unit) == Some(key) {
-                self.units.remove(&unit);
-            }
         }
     }
 
@@ -240,15 +240,18 @@ impl Usage {
         }
     }
 
-    fn add_network(&mut self, key: &Key, network: &Network) {
-        let Some(pool) = &network.spec.policy.pool else { return };
-        self.networks.entry(pool.clone()).or_default().extend(key.id::<Network>());
+    /// Notes that the set or network with this key names a pool.
+    fn add_user(&mut self, key: &Key, pool: Option<&Name>) {
+        let Some(pool) = pool else { return };
+        self.networks.entry(pool.clone()).or_default().extend(Name::from_bytes(&key.bytes));
     }
 
-    fn remove_network(&mut self, key: &Key, network: &Network) {
-        let Some(pool) = &network.spec.policy.pool else { return };
+    fn remove_user(&mut self, key: &Key, pool: Option<&Name>) {
+        let Some(pool) = pool else { return };
         let Some(networks) = self.networks.get_mut(pool) else { return };
-        key.id::<Network>().iter().for_each(|name| _ = networks.remove(name));
+        if let Some(name) = Name::from_bytes(&key.bytes) {
+            networks.remove(&name);
+        }
         if networks.is_empty() {
             self.networks.remove(pool);
         }
@@ -272,10 +275,33 @@ impl Usage {
     }
 }
 
-fn units(key: &Key, status: &AllocationStatus) -> impl Iterator<Item = (Name, Name, String)> {
-    let pool = key.id::<AllocationStatus>().map(|id| id.pool);
-    let units = status.units.iter().flat_map(|(of, names)| names.iter().map(move |it| (of, it)));
-    units.filter_map(move |(of, name)| Some((pool.clone()?, of.clone(), name.clone())))
+fn take(index: &mut HeldUnits, key: &Key, units: impl Iterator<Item = (Name, Name, String)>) {
+    for unit in units {
+        index.insert(unit, key.clone());
+    }
+}
+
+fn free(index: &mut HeldUnits, key: &Key, units: impl Iterator<Item = (Name, Name, String)>) {
+    for unit in units {
+        // If the unit passes to another holder in this revision, that change may have come first.
+        if index.get(&unit) == Some(key) {
+            index.remove(&unit);
+        }
+    }
+}
+
+fn granted(key: &Key, status: &AllocationStatus) -> impl Iterator<Item = (Name, Name, String)> {
+    each_unit(key.id::<AllocationStatus>().map(|id| id.pool), &status.units)
+}
+
+fn held(holding: &Holding) -> impl Iterator<Item = (Name, Name, String)> {
+    each_unit(holding.worker.clone(), &holding.worker_units)
+}
+
+/// Returns each unit with the pool or worker that it belongs to, and its resource.
+fn each_unit(place: Option<Name>, units: &Units) -> impl Iterator<Item = (Name, Name, String)> {
+    let units = units.iter().flat_map(|(of, names)| names.iter().map(move |it| (of, it)));
+    units.filter_map(move |(of, name)| Some((place.clone()?, of.clone(), name.clone())))
 }
 
 impl State {
@@ -308,6 +334,16 @@ impl State {
         self.in_use.partitions.get(partition).into_iter().flatten()
     }
 
+    /// The allocations of a partition that have a grant.
+    pub(crate) fn grants_of(
+        &self,
+        partition: &PartitionId,
+    ) -> impl Iterator<Item = (&AllocationId, &Allocation)> {
+        let all =
+            self.allocations_of(partition).filter_map(|id| Some((id, &**self.allocation(id)?)));
+        all.filter(|(_, allocation)| allocation.grant().is_some())
+    }
+
     /// The allocations that the partitions of a network hold, or wait for.
     pub(crate) fn allocations_in<'a>(
         &'a self,
@@ -317,12 +353,12 @@ impl State {
         later.take_while(move |(id, _)| id.network == *network).flat_map(|(_, held)| held)
     }
 
-    /// The networks whose policy names a pool.
+    /// The sets and networks that name a pool.
     pub fn networks_of(&self, pool: &Name) -> impl Iterator<Item = &Name> {
         self.in_use.networks.get(pool).into_iter().flatten()
     }
 
-    /// The pools that networks name.
+    /// The pools that sets and networks name.
     pub fn pools_named(&self) -> impl Iterator<Item = &Name> {
         self.in_use.networks.keys()
     }

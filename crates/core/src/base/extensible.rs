@@ -32,6 +32,7 @@ impl Since for u32 {}
 impl Since for u64 {}
 impl Since for Name {}
 impl Since for String {}
+impl Since for BTreeMap<String, String> {}
 
 impl<T: Since> Since for Option<T> {
     fn since(&self) -> Level {

@@ -24,7 +24,7 @@ pub const COMPONENT_LABEL: &str = "component:";
 pub const COMPONENT_VALUE: &str = "known";
 
 /// The workers that declare each component. One that is down still counts, so that its partitions wait for its restart.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Declarers<'a> {
     state: &'a State,
     by_component: BTreeMap<&'a str, Vec<&'a Worker>>,

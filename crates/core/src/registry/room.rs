@@ -14,13 +14,13 @@ use super::{
     apply::ownership::lacks,
     component::{Declarers, components, lacked_component, names_components},
     labels::serves,
-    policy::{PolicyCommand, has_announced_stop, keeps_serving, of_partition},
+    policy::{PolicyCommand, has_announced_stop, keeps_serving, of_partition, reserved_against},
     standbys::promotable,
-    unsettled::{owned_by, unsettled},
+    unsettled::{moving, owned_by},
 };
 use crate::{
     access::{Need, Right},
-    allocations::sums::Sums,
+    allocations::{holding::records_of_grant, needs::limit_on, sums::Sums},
     base::{
         key::{Key, KeyRange, PartitionId},
         level::{WITH_ROOM, too_low},
@@ -36,7 +36,7 @@ use crate::{
 };
 
 /// What the workers of one state have left, after the moves that have begun.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Room<'a> {
     state: &'a State,
     /// The worker that each moving partition counts on.
@@ -49,16 +49,17 @@ pub struct Room<'a> {
     declarers: OnceCell<Declarers<'a>>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 struct Arrivals {
     count: u64,
     demand: Sums,
-    /// What they add to the records of the worker's session.
+    /// What they and their grants add to the records of the worker's session.
+    records: u64,
     bytes: u64,
 }
 
 /// The anti-affinity groups of a network.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct Groups {
     members: BTreeMap<Name, Vec<PartitionId>>,
     needs_zones: bool,
@@ -76,13 +77,17 @@ struct Seeker<'a> {
 
 /// Why a worker has no room for a partition. It prints as the rest of a sentence about the worker.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Lack {
+pub enum Lack {
     /// It is not active, or lacks a label or a permission.
     Suitability,
+    /// It does not declare this component.
     Component(String),
     /// This member of the partition's groups is in the way.
     Distance(PartitionId),
+    /// It has too little of this resource left.
     Resource(Name),
+    /// A pin keeps the worker for this partition.
+    Reserved(PartitionId),
     /// The setting that limits it.
     Limit(&'static str),
 }
@@ -114,7 +119,7 @@ impl<'a> Room<'a> {
     /// may choose another, so this suits only the question whether any worker has room.
     #[must_use]
     pub fn with_untargeted(mut self) -> Self {
-        for (key, _, partition) in unsettled::<Partition>(self.state) {
+        for (key, _, partition) in moving(self.state) {
             if partition.state == PartitionState::Releasing
                 && partition.target.is_none()
                 && let Some(id) = key.as_partition()
@@ -131,7 +136,7 @@ impl<'a> Room<'a> {
     }
 
     /// Like [`Self::fits`], with the reason why not.
-    pub(crate) fn lack(&mut self, id: &PartitionId, name: &Name) -> Option<Lack> {
+    pub fn lack(&mut self, id: &PartitionId, name: &Name) -> Option<Lack> {
         let worker = self.state.worker(name).filter(|worker| worker.state == WorkerState::Active);
         match (self.seeker(id), worker) {
             (Some(seeker), Some(worker)) => self.lack_on(&seeker, name, worker),
@@ -182,11 +187,13 @@ impl<'a> Room<'a> {
     /// Counts a partition on `worker`, instead of any earlier target.
     pub fn reserve(&mut self, id: &PartitionId, worker: &Name) {
         let Some(partition) = self.state.partition(id) else { return };
+        let records = records_of_grant(self.state, id);
 
         if let Some(earlier) = self.reserved.insert(id.clone(), worker.clone()) {
             let bytes = self.bytes(id, partition, &earlier);
             let arrivals = self.arrivals.entry(earlier).or_default();
             arrivals.count -= 1;
+            arrivals.records -= records;
             arrivals.demand.remove(&partition.demand);
             arrivals.bytes -= bytes;
         }
@@ -194,6 +201,7 @@ impl<'a> Room<'a> {
         let bytes = self.bytes(id, partition, worker);
         let arrivals = self.arrivals.entry(worker.clone()).or_default();
         arrivals.count += 1;
+        arrivals.records += records;
         arrivals.demand.add(&partition.demand);
         arrivals.bytes += bytes;
     }
@@ -206,7 +214,7 @@ impl<'a> Room<'a> {
     }
 
     fn reserve_targets(&mut self, counts: fn(&Partition) -> bool) {
-        for (key, _, partition) in unsettled::<Partition>(self.state) {
+        for (key, _, partition) in moving(self.state) {
             if counts(partition)
                 && let Some(target) = &partition.target
                 && let Some(id) = key.as_partition()
@@ -256,6 +264,7 @@ impl<'a> Room<'a> {
     /// Ignores the worker's state.
     fn lack_on(&self, seeker: &Seeker<'_>, name: &Name, worker: &Worker) -> Option<Lack> {
         self.unsuitability(seeker, worker)
+            .or_else(|| reserved_against(self.state, name, &seeker.id).cloned().map(Lack::Reserved))
             .or_else(|| self.rival(seeker, name, worker))
             .or_else(|| self.shortage(seeker, name, worker))
     }
@@ -307,9 +316,7 @@ impl<'a> Room<'a> {
         for (resource, amount) in partition.demand.iter() {
             let owned = state.worker_use(name).map_or(0, |used| used.get(resource));
             let total = owned + arrivals.demand.get(resource) + u128::from(copies * amount);
-            // A resource that the worker does not declare is unlimited.
-            let capacity = worker.capacity.get(resource);
-            if capacity > 0 && total > u128::from(capacity) {
+            if limit_on(partition, worker, resource).is_some_and(|most| total > u128::from(most)) {
                 return Some(Lack::Resource(resource.clone()));
             }
         }
@@ -317,7 +324,8 @@ impl<'a> Room<'a> {
         let settings = state.settings();
         let session = worker.session?;
         let coming = arrivals.count + copies;
-        let records = state.bound_to(session).map_or(0, imbl::OrdSet::len) as u64 + coming;
+        let held = state.bound_to(session).map_or(0, imbl::OrdSet::len) as u64;
+        let records = held + arrivals.records + copies * records_of_grant(state, id);
         // The session's records include the partitions, so those are counted only near the limit.
         if records > settings.worker_partitions_max
             && owned_by(state, name).count() as u64 + coming > settings.worker_partitions_max
@@ -337,6 +345,7 @@ impl<'a> Room<'a> {
     fn bytes(&self, id: &PartitionId, partition: &Partition, worker: &Name) -> u64 {
         size::release_size_of_partition(&Key::partition(id), partition, worker)
             + self.state.bytes_of_connections(id)
+            + self.state.bytes_of_allocations(id)
     }
 }
 
@@ -359,6 +368,7 @@ impl fmt::Display for Lack {
             Self::Component(component) => write!(f, "does not declare the component {component}"),
             Self::Distance(other) => write!(f, "is too close to {other}, of the same group"),
             Self::Resource(resource) => write!(f, "has too little {resource} left"),
+            Self::Reserved(other) => write!(f, "is reserved for {other}"),
             Self::Limit(setting) => write!(f, "is at the limit {setting}"),
         }
     }
@@ -375,16 +385,19 @@ pub fn is_protected(state: &State, partition: &Partition) -> bool {
         })
 }
 
-/// Counts the partitions that a drain of `worker` would leave with it, since no other worker has room.
+/// Counts the partitions that a drain of `workers` would leave with them, since no other worker has room.
 #[must_use]
-pub fn without_room(state: &State, worker: &Name) -> u32 {
-    if state.worker(worker).is_some_and(|found| has_announced_stop(state, found)) {
-        return 0;
-    }
+pub fn without_room(state: &State, workers: &[Name]) -> u32 {
+    let others = state
+        .all::<Worker>()
+        .filter(|(name, worker)| worker.state == WorkerState::Active && !workers.contains(name));
+    let active = OnceCell::from(others.collect::<Vec<_>>());
+    let mut room = Room { active, ..Room::of(state) }.with_untargeted();
 
-    let mut room = Room::of(state).with_untargeted();
+    let stops = |name: &Name| state.worker(name).is_some_and(|it| has_announced_stop(state, it));
+    let staying = workers.iter().filter(|name| !stops(name));
     let mut count = 0;
-    for (key, _, partition) in owned_by(state, worker) {
+    for (key, _, partition) in staying.flat_map(|name| owned_by(state, name)) {
         if partition.state == PartitionState::Assigned
             && let Some(id) = key.as_partition()
         {
@@ -402,7 +415,7 @@ pub fn safe_cordon(state: &State, worker: &Name) -> Result<PolicyCommand, Reject
     if state.level() >= WITH_ROOM {
         return Ok(PolicyCommand::CordonServing(worker.clone()));
     }
-    if without_room(state, worker) == 0 {
+    if without_room(state, std::slice::from_ref(worker)) == 0 {
         return Ok(PolicyCommand::Cordon(worker.clone()));
     }
 

@@ -120,7 +120,9 @@ pub fn standbys_of<'a>(state: &'a State, id: &PartitionId) -> &'a [Standby] {
 #[must_use]
 pub fn promotable<'a>(state: &'a State, id: &PartitionId) -> Vec<&'a Name> {
     let ready = standbys_of(state, id).iter().filter(|it| it.is_ready).map(|it| &it.worker);
-    ready.filter(|it| state.worker(it).is_some_and(|it| it.state == WorkerState::Active)).collect()
+    let active =
+        ready.filter(|it| state.worker(it).is_some_and(|it| it.state == WorkerState::Active));
+    active.filter(|worker| super::policy::reserved_against(state, worker, id).is_none()).collect()
 }
 
 /// Returns whether a worker has declared that it can be a standby.

@@ -29,24 +29,38 @@ type Found<'a, T> = (&'a Key, &'a Versioned<Record>, &'a T);
 
 /// The keys of the unsettled records.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Unsettled(KeyMap<()>);
+pub(crate) struct Unsettled {
+    all: KeyMap<()>,
+    /// The partitions among them that are being released or have a target. Many others may wait for a pool.
+    moving: KeyMap<()>,
+}
 
 impl Unsettled {
     /// Updates the index when a record is created, changed or deleted.
     pub(crate) fn note(&mut self, key: &Key, before: Option<&Record>, after: Option<&Record>) {
-        match (before.is_some_and(is_unsettled), after.is_some_and(is_unsettled)) {
-            (false, true) => self.0.insert(Cow::Borrowed(key), ()),
-            (true, false) => self.0.remove(key),
+        let update = |keys: &mut KeyMap<()>, belongs: fn(&Record) -> bool| match (
+            before.is_some_and(belongs),
+            after.is_some_and(belongs),
+        ) {
+            (false, true) => keys.insert(Cow::Borrowed(key), ()),
+            (true, false) => keys.remove(key),
             _ => {}
-        }
+        };
+        update(&mut self.all, is_unsettled);
+        update(&mut self.moving, is_moving);
     }
 }
 
 /// Returns the partitions that are unowned, moving or deleted, or the unsettled statuses of partitions or
 /// connections, in key order.
 pub fn unsettled<T: RecordValue>(state: &State) -> impl Iterator<Item = Found<'_, T>> {
-    let keys = state.in_use.unsettled.0.iter_from(&Key { kind: T::KIND, bytes: Bytes::new() });
+    let keys = state.in_use.unsettled.all.iter_from(&Key { kind: T::KIND, bytes: Bytes::new() });
     keys.take_while(|(key, ())| key.kind == T::KIND).filter_map(|(key, ())| find(state, key))
+}
+
+/// Returns the partitions that are being released or have a target, in key order.
+pub fn moving(state: &State) -> impl Iterator<Item = Found<'_, Partition>> {
+    state.in_use.unsettled.moving.iter().filter_map(|(key, ())| find(state, key))
 }
 
 /// Returns the partitions of one set or network that are unowned, moving or deleted.
@@ -55,7 +69,7 @@ pub(crate) fn unsettled_in<'a>(
     network: &Name,
 ) -> impl Iterator<Item = &'a Partition> + use<'a> {
     let range = KeyRange::in_network(Partition::KIND, network);
-    let keys = state.in_use.unsettled.0.iter_from(&range.first());
+    let keys = state.in_use.unsettled.all.iter_from(&range.first());
     keys.take_while(move |(key, ())| range.contains(key)).filter_map(|(key, ())| state.value(key))
 }
 
@@ -71,6 +85,11 @@ pub fn owned_by<'a>(state: &'a State, worker: &Name) -> impl Iterator<Item = Fou
 fn find<'a, T: RecordValue>(state: &'a State, key: &'a Key) -> Option<Found<'a, T>> {
     let record = state.get(key)?;
     Some((key, record.as_ref(), T::of(&record.value)?))
+}
+
+fn is_moving(record: &Record) -> bool {
+    Partition::of(record)
+        .is_some_and(|it| it.state == PartitionState::Releasing || it.target.is_some())
 }
 
 fn is_unsettled(record: &Record) -> bool {

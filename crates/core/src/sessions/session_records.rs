@@ -71,7 +71,14 @@ impl State {
         known.map_or(0, |known| {
             size::release_size_of_partition(&key, known, owner)
                 + self.bytes_of_connections(&grant.partition)
+                + self.bytes_of_allocations(&grant.partition)
         })
+    }
+
+    /// Returns the accounted size of the grants that pass to a partition's next owner.
+    pub(crate) fn bytes_of_allocations(&self, id: &PartitionId) -> u64 {
+        let grants = self.grants_of(id);
+        grants.map(|(id, it)| size::release_size_of_allocation(&Key::allocation(id), it)).sum()
     }
 
     /// Returns the accounted size of releasing a session-bound record. A partition includes its

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     access::{AccessChange, quota::SetQuota},
     allocations::{
-        grant::PoolCommand,
+        grant::{PoolCommand, Units},
         pool::{Holder, Pool, Preemption},
     },
     base::{
@@ -155,7 +155,7 @@ pub enum Command {
         /// The new definition of the pool.
         pool: Pool,
     },
-    /// Deletes a pool that has no allocations and that no network names.
+    /// Deletes a pool that has no allocations and that no set or network names.
     DeletePool {
         /// The pool name.
         name: Name,
@@ -167,7 +167,7 @@ pub enum Command {
         /// The allocations to grant.
         ids: Vec<AllocationId>,
     },
-    /// Releases a granted allocation, or withdraws a waiting one. An allocation that a network
+    /// Releases a granted allocation, or withdraws a waiting one. An allocation that a set or network
     /// requires cannot be released.
     ReleaseAllocation {
         /// The allocation.
@@ -196,7 +196,7 @@ pub enum Command {
         /// The alerts to clear. Those that are not active are skipped.
         clear: Vec<AlertId>,
     },
-    /// Reconciles partitions' required allocations with their networks' policies and their demand.
+    /// Reconciles partitions' required allocations with their needs, and asks owners to release what no longer matches.
     /// Skips those that are up to date, or whose pool has reached `allocations_max`.
     RequireAllocations {
         /// The partitions to reconcile.
@@ -273,6 +273,8 @@ pub enum Command {
     },
     /// Creates, changes or deletes a shard set.
     Set(SetCommand),
+    /// Like `RegisterWorker`, for a worker whose resources have named units. Their capacity is the number of their units.
+    RegisterWithUnits(RegisterWorker, Units),
 }
 
 /// A network whose partitions the leader splits or merges.

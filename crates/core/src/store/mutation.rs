@@ -140,6 +140,14 @@ pub enum InternalMutation {
     PairConfirmsRead,
     /// A name that is added again is free before the owner of the removed partition has released it. The test of heartbeats plants this.
     ReturnsBeforeRelease,
+    /// An assignment gets a unit of its worker that another partition holds.
+    SharesWorkerUnit,
+    /// A partition's revoked grant returns to the queue while its owner still uses it.
+    RevokesBeforeRelease,
+    /// A report on a peer is accepted although its token is old.
+    AcceptsStalePeerToken,
+    /// A link keeps what was reported of it after its last connection of sets has gone.
+    KeepsUnusedLink,
 }
 
 impl InternalMutation {

@@ -7,6 +7,7 @@
 use std::{collections::BTreeMap, iter};
 
 use crate::{
+    Holding, PartitionNeeds, Set,
     access::{Account, Role},
     allocations::{
         grant::{AllocationStatus, Units},
@@ -127,7 +128,9 @@ pub(crate) fn route(route: &Route) -> u64 {
     let texts = standbys.chain([route.error.as_str(), route.standby_error.as_str()]);
     // A message has the name in both ids, and by itself.
     let names = if route.is_named { 3 * len(route.partition.name().as_bytes()) } else { 0 };
-    names + texts.map(|it| len(it.as_bytes())).chain(route.owner.iter().map(endpoint)).sum::<u64>()
+    names
+        + units(&route.units)
+        + texts.map(|it| len(it.as_bytes())).chain(route.owner.iter().map(endpoint)).sum::<u64>()
 }
 
 pub(crate) fn grant(grant: &Grant) -> u64 {
@@ -189,6 +192,21 @@ pub(crate) fn partition(partition: &Partition) -> u64 {
     resources(&partition.demand)
         + names.map(|name| ELEMENT_OVERHEAD + len(name.as_bytes())).sum::<u64>()
         + labels(&partition.requires)
+}
+
+pub(crate) fn set(set: &Set) -> u64 {
+    let source = [&set.pool, &set.tenant].into_iter().flatten();
+    resources(&set.needs) + labels(&set.requires) + source.map(|it| len(it.as_bytes())).sum::<u64>()
+}
+
+pub(crate) fn partition_needs(own: &PartitionNeeds) -> u64 {
+    let amounts = own.needs.keys().map(|name| ELEMENT_OVERHEAD + len(name.as_bytes()));
+    amounts.sum::<u64>() + labels(&own.requires)
+}
+
+pub(crate) fn holding(holding: &Holding) -> u64 {
+    let worker = holding.worker.as_ref().map_or(0, |name| len(name.as_bytes()));
+    worker + units(&holding.pool_units) + units(&holding.worker_units)
 }
 
 pub(crate) fn pool(pool: &Pool) -> u64 {

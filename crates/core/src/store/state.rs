@@ -88,6 +88,8 @@ pub struct State {
     pub(crate) policies: InternalRecords,
     /// The policy records of the partitions that are in an operation or in trouble. Derived from `policies`.
     pub(crate) active_policies: imbl::OrdMap<PartitionId, Arc<PolicyRecord>>,
+    /// The workers that are reserved by a pin, each with its partition. Derived from `policies`.
+    pub(crate) reserved: imbl::OrdMap<Name, PartitionId>,
     /// The summary of the deletions that have left the history.
     pub(crate) deletions: InternalRecords,
     /// The sessions that provisional ids have opened.
@@ -126,6 +128,7 @@ impl State {
             quotas: Quotas::default(),
             policies: InternalRecords::default(),
             active_policies: imbl::OrdMap::new(),
+            reserved: imbl::OrdMap::new(),
             deletions: InternalRecords::default(),
             provisional_ids: InternalRecords::default(),
             deadlines: Deadlines::default(),

@@ -90,6 +90,7 @@ impl Weight {
             Command::Set(
                 SetCommand::Change { add, remove, .. } | SetCommand::Sync { add, remove, .. },
             ) => (add.len() + remove.len()) as u64 * CHANGE,
+            Command::Set(SetCommand::Add { names, .. }) => names.len() as u64 * 2 * CHANGE,
             Command::Set(SetCommand::Delete(name)) => u64::from(state.partitions_in(name)) * CHANGE,
             _ => bytes * DESCRIBED_BYTE,
         };
@@ -150,6 +151,7 @@ fn is_control(command: &Command) -> bool {
             | Command::Policy(_)
             | Command::Pool(quorate_core::internal::lease::PoolCommand::Report(..))
             | Command::RegisterWorker(_)
+            | Command::RegisterWithUnits(..)
             | Command::DrainWorker { .. }
             | Command::LeaveWorker { .. }
             | Command::AssignPartitions { .. }

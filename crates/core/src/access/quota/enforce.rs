@@ -237,6 +237,7 @@ fn is_subject_to_quotas(command: &Command) -> bool {
         | Command::OpenSessionOnce { .. }
         | Command::OpenProtectedSession { .. }
         | Command::RegisterWorker(_)
+        | Command::RegisterWithUnits(..)
         | Command::PutPool { .. }
         | Command::RequestAllocation(_)
         | Command::Pool(
@@ -251,7 +252,10 @@ fn is_subject_to_quotas(command: &Command) -> bool {
         | Command::SetAccess(_) => true,
         Command::Policy(PolicyCommand::Resize(..) | PolicyCommand::Configure(..)) => true,
         Command::Set(
-            SetCommand::Create { .. } | SetCommand::Change { .. } | SetCommand::Sync { .. },
+            SetCommand::Create { .. }
+            | SetCommand::Change { .. }
+            | SetCommand::Sync { .. }
+            | SetCommand::Add { .. },
         ) => true,
         Command::DeleteNetwork { .. }
         | Command::Set(SetCommand::Delete(_) | SetCommand::Convert(_))

@@ -4,25 +4,28 @@
 //!            grant               revoke
 //! waiting ------------> granted ---------> revoking
 //!
-//! granted, revoking -- its partition loses its owner -----> waiting
-//! any state ---------- release, its session ends ---------> deleted
+//! revoking ---- its partition loses its owner -----> waiting
+//! any state --- release, its session ends ---------> deleted
 //! ```
 //!
-//! No deadline ends the grant of a lease ([`super::grant`]) or of a raw request, because its holder may still be using it. If it
-//! is idle, it is revoked, and a holder that does not let go is evicted. It outlasts its deleted partition until the owner has
-//! released that. Below feature level 13, a raw request waits again after its grace period, and is deleted if it is idle.
+//! No deadline ends a grant, because its holder may still be using it. If it is idle, it is revoked, and a holder that does not
+//! let go is evicted. It outlasts its deleted partition until the owner has released that. Below feature level 13, this holds only
+//! for a lease ([`super::grant`]): any other grant waits again after its grace period, and is deleted if it is idle.
 //!
-//! An allocation that a partition requires ([`super::requirement`]) is granted and revoked like any
-//! other, but it cannot be released, and it counts as in use while its partition has an owner, so
-//! it is never idle. Unless its worker has made it a lease, it waits again when its grace period ends.
+//! An allocation that a partition requires ([`super::requirement`]) cannot be released, and is never idle. [`super::holding`] says
+//! how a partition's grants pass from owner to owner.
 //!
 //! Invariants: no grant takes a pool above its capacity or a tenant above its limit, regardless
-//! of who proposes it; each grant has a new epoch, the revision of the grant; a grant ends at the
-//! same revision as its session or its partition's ownership.
+//! of who proposes it; each grant has a new epoch, the revision of the grant; a grant leaves its
+//! session in the revision in which that ends.
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use super::{grant, pool::unknown, units::Picked};
+use super::{
+    grant, holding,
+    pool::{self, unknown},
+    units::Picked,
+};
 use crate::{
     access::lost_pools::has_lost_pool,
     allocations::{
@@ -33,11 +36,11 @@ use crate::{
     base::{
         id::{Epoch, SessionId},
         key::{AllocationId, Key, LoadId, PartitionId},
-        level::{WITH_LEASES, WITH_PASSED_UNITS, WITH_REMOVED_UNITS},
+        level::{WITH_LEASES, WITH_NEEDS, WITH_PASSED_UNITS, WITH_REMOVED_UNITS},
         name::Name,
         resources::Resources,
     },
-    registry::apply::ownership,
+    registry::apply::{handoff, ownership},
     sessions::apply::session,
     store::{
         apply::draft::Draft,
@@ -46,6 +49,7 @@ use crate::{
         rejection::{Reason, Rejection},
         reply::Reply,
         size,
+        state::State,
     },
 };
 
@@ -57,7 +61,7 @@ pub(crate) fn request(
     let RequestAllocation { pool, tenant, amount, .. } = command;
     validate_amount(amount)?;
     let known = draft.state().pool(pool).ok_or_else(|| unknown(pool))?;
-    if !known.tenants.contains_key(tenant) {
+    if !pool::admits_tenant(draft.state(), known, tenant) {
         let message = format!("pool {pool} has no tenant {tenant}");
         return Err(Rejection {
             field: "tenant".into(),
@@ -148,7 +152,9 @@ pub(crate) fn grant(draft: &mut Draft<'_>, ids: &[AllocationId]) -> Reply {
         }
 
         // An allocation held by a session already counts against that session's limits.
-        if let Holder::Partition(_) = allocation.holder {
+        if matches!(allocation.holder, Holder::Partition(_))
+            && session != AllocationGrant::NO_SESSION
+        {
             let capacity =
                 capacities.entry(session).or_insert_with(|| SessionCapacity::of(draft, session));
             if !capacity.take(size::release_size_of_allocation(&key, &allocation)) {
@@ -184,7 +190,7 @@ pub(crate) struct Uses {
 }
 
 /// Changes the amount of a grant if the pool's capacity and the tenant's limit allow it. Returns
-/// whether it did. A lease keeps its units, since its commands were told them when they started.
+/// whether it did. A grant that is in use keeps its units, since its commands were told them when they started.
 pub(crate) fn resize(
     draft: &mut Draft<'_>,
     uses: &mut Uses,
@@ -197,7 +203,7 @@ pub(crate) fn resize(
 
     let mut named = units_of(draft.state(), &id.pool).into_iter().flat_map(|units| units.keys());
     let changes_units = named.any(|resource| amount.get(resource) != before.amount.get(resource));
-    if changes_units && grant::status(draft, id).is_lease() {
+    if changes_units && before.session().is_some() && grant::awaits_holder(draft, id) {
         return false;
     }
 
@@ -228,8 +234,7 @@ pub(crate) fn resize(
     true
 }
 
-/// Returns the session that a grant would be bound to. `None` if the holding partition has no owner
-/// or is deleted.
+/// Returns the session that a grant would be bound to. `None` if the holding partition cannot take a grant now.
 fn grantee_session(draft: &Draft<'_>, allocation: &Allocation) -> Option<SessionId> {
     match &allocation.holder {
         Holder::Session(session) => Some(*session),
@@ -238,7 +243,12 @@ fn grantee_session(draft: &Draft<'_>, allocation: &Allocation) -> Option<Session
             if partition.state == PartitionState::Deleted {
                 return None;
             }
-            partition.owner.as_ref().map(|owner| owner.session)
+            match (&partition.owner, draft.state().level() >= WITH_NEEDS) {
+                (None, is_granted_first) => is_granted_first.then_some(AllocationGrant::NO_SESSION),
+                // An owner's units never change, so it must release the partition first.
+                (Some(_), true) if allocation.required => None,
+                (Some(owner), _) => Some(owner.session),
+            }
         }
     }
 }
@@ -313,10 +323,10 @@ pub(crate) fn release(
 
     if let Holder::Partition(partition) = &found.holder
         && found.required
-        && draft.state().requirement(partition).is_some_and(|wanted| wanted.is(draft.state(), id))
+        && is_needed(draft.state(), id, partition)
     {
-        let network = &partition.network;
-        let message = format!("network {network} requires allocation {id} for {partition}");
+        let user = pool::user(draft.state(), &partition.network);
+        let message = format!("{user} requires allocation {id} for {partition}");
         return Err(Rejection::new(Reason::PreconditionFailed, message));
     }
 
@@ -327,6 +337,12 @@ pub(crate) fn release(
         remove(draft, id);
     }
     Ok(Reply::Done)
+}
+
+/// Returns whether a required allocation must stay. From feature level 13, only the leader replaces one that no longer matches.
+fn is_needed(state: &State, id: &AllocationId, partition: &PartitionId) -> bool {
+    state.level() >= WITH_NEEDS
+        || state.requirement(partition).is_some_and(|wanted| wanted.is(state, id))
 }
 
 /// The epoch fence of a release: the caller names the epoch of the current grant, or no epoch if
@@ -368,11 +384,11 @@ pub(crate) fn revoke(draft: &mut Draft<'_>, revocations: &[Revocation]) -> Reply
             continue;
         }
 
-        begin_revocation(draft, id, &allocation, why.clone());
-        if grant::awaits_holder(draft, id) {
-            grant::update(draft, id, |status| status.cause = Some(RevocationCause::Preempted));
-        }
-        changed += 1;
+        changed += if draft.state().level() >= WITH_NEEDS {
+            holding::take_back_together(draft, id, why, RevocationCause::Preempted)
+        } else {
+            holding::take_back(draft, id, why, RevocationCause::Preempted).into()
+        };
     }
     Reply::Changed { changed }
 }
@@ -385,10 +401,14 @@ pub(crate) fn begin_revocation(
     why: Preemption,
 ) {
     let AllocationState::Granted(grant) = found.state else { return };
-    let grace_ms = draft.state().pool(&id.pool).map_or(0, |pool| pool.policy.grace_ms);
-    let until_ms = draft.state().time_ms().saturating_add(grace_ms);
+    let until_ms = grace_end_ms(draft.state(), &id.pool);
     let state = AllocationState::Revoking { grant, until_ms, why };
     put(draft, &Key::allocation(id), Allocation { state, ..found.clone() });
+}
+
+/// Returns the end of a grace period that begins now.
+pub(crate) fn grace_end_ms(state: &State, pool: &Name) -> u64 {
+    state.time_ms().saturating_add(state.pool(pool).map_or(0, |pool| pool.policy.grace_ms))
 }
 
 /// Ends grants that are idle or whose grace period has expired.
@@ -433,7 +453,7 @@ fn is_idle(
     let age = draft.state().time_ms().saturating_sub(grant.at_ms);
     let load = draft.get(&Key::load(&LoadId::Allocation(id.clone()))).map(|record| &record.value);
     let used = matches!(load, Some(Record::Load(Load { load_ppm })) if *load_ppm > 0);
-    timeout > 0 && age >= timeout && !used && !allocation.required
+    timeout > 0 && age >= timeout && !used && !allocation.required && allocation.session().is_some()
 }
 
 /// Handles the end of the session that an allocation or its grant is bound to.
@@ -442,23 +462,19 @@ pub(crate) fn session_ended(draft: &mut Draft<'_>, key: &Key) {
     let Some(id) = key.as_allocation() else { return };
     match allocation.holder {
         Holder::Session(_) => remove(draft, &id),
-        Holder::Partition(_) => requeue(draft, &id),
-    }
-}
-
-/// Ends a partition's grants when its ownership ends.
-pub(crate) fn ownership_ended(draft: &mut Draft<'_>, partition: &PartitionId) {
-    for id in draft.state().allocations_of(partition) {
-        requeue(draft, id);
+        Holder::Partition(_) => debug_assert!(
+            allocation.session().is_none(),
+            "a session's partitions end before its allocations, and take their grants along"
+        ),
     }
 }
 
 /// Deletes the allocations of a deleted partition. A grant stays while its owner may be using it.
 pub(crate) fn partition_gone(draft: &mut Draft<'_>, partition: &PartitionId) {
     for id in draft.state().allocations_of(partition) {
-        let is_granted =
-            allocation(draft, &Key::allocation(id)).is_some_and(|it| it.grant().is_some());
-        if !(is_granted && grant::awaits_holder(draft, id)) {
+        let is_in_use =
+            allocation(draft, &Key::allocation(id)).is_some_and(|it| it.session().is_some());
+        if !(is_in_use && grant::awaits_holder(draft, id)) {
             remove(draft, id);
         }
     }
@@ -477,6 +493,12 @@ pub(crate) fn requeue(draft: &mut Draft<'_>, id: &AllocationId) {
     {
         remove(draft, id);
         return;
+    }
+
+    if let Holder::Partition(holder) = &allocation.holder
+        && allocation.required
+    {
+        handoff::abandon(draft, holder);
     }
 
     let waiting_since_ms = draft.state().time_ms();

@@ -12,19 +12,21 @@ use std::sync::Arc;
 
 use super::{
     allocation::{self, allocation},
-    pool,
+    holding, pool,
 };
 use crate::{
     allocations::{
         grant::{
             ALLOWANCE_MS, Acquire, AllocationStatus, DEFAULT_TENANT, Job, PoolCommand,
-            RevocationCause, USES_MAX, Use, covers, is_awaited_raw_request, is_lease, tenant_of,
+            RevocationCause, USES_MAX, Use, awaits_all_holders, can_restore, covers, is_lease,
+            tenant_of,
         },
         pool::{Allocation, AllocationState, Holder, Pool, Preemption, validate_amount},
     },
     base::{
         id::{Epoch, SessionId},
         key::{AllocationId, Key},
+        level::WITH_NEEDS,
     },
     keys::apply::validate,
     sessions::apply::{
@@ -57,6 +59,7 @@ pub(crate) fn run(draft: &mut Draft<'_>, command: &PoolCommand) -> Result<Reply,
             Ok(Reply::Changed { changed })
         }
         PoolCommand::Enforce(id) => enforce(draft, id),
+        PoolCommand::Return(grants) => Ok(holding::give_back(draft, grants)),
     }
 }
 
@@ -168,7 +171,12 @@ fn report(draft: &mut Draft<'_>, session: SessionId, uses: &[Use]) -> Result<Rep
                 let status = AllocationStatus { leased: amount.clone(), ..status(draft, id) };
                 draft.put(&status_key, Record::AllocationStatus(Arc::new(status)));
             }
-            AllocationState::Revoking { .. } if amount.is_empty() => allocation::requeue(draft, id),
+            // From feature level 13, the worker lets go by releasing the partition.
+            AllocationState::Revoking { .. }
+                if amount.is_empty() && draft.state().level() < WITH_NEEDS =>
+            {
+                allocation::requeue(draft, id);
+            }
             _ => continue,
         }
         changed += 1;
@@ -178,41 +186,33 @@ fn report(draft: &mut Draft<'_>, session: SessionId, uses: &[Use]) -> Result<Rep
 
 /// Returns whether no deadline ends the grant of an allocation, including uncommitted changes.
 pub(crate) fn awaits_holder(draft: &Draft<'_>, id: &AllocationId) -> bool {
-    status(draft, id).is_lease() || is_awaited_raw_request(draft.state(), id)
+    status(draft, id).is_lease() || awaits_all_holders(draft.state())
 }
 
 /// Asks the holder of a grant to let go, for another cause than a preemption. Returns false if nothing waits for the holder.
 pub(crate) fn revoke(draft: &mut Draft<'_>, id: &AllocationId, cause: RevocationCause) -> bool {
     let Some(found) = allocation(draft, &Key::allocation(id)) else { return false };
-    if found.grant().is_none() || !awaits_holder(draft, id) {
+    let is_in_use = found.grant().is_some() && found.session().is_some();
+    if !is_in_use || !awaits_holder(draft, id) {
         return false;
     }
 
-    // The record of a revocation must name a claimant, so it names itself.
-    if let Some((resource, _)) = found.amount.iter().next() {
-        let tenant = found.tenant.clone();
-        let resource = resource.clone();
-        allocation::begin_revocation(
-            draft,
-            id,
-            &found,
-            Preemption { request: id.clone(), tenant, resource },
-        );
-    }
-
+    allocation::begin_revocation(draft, id, &found, without_claimant(id, &found));
     update(draft, id, |status| status.cause = Some(cause));
     true
+}
+
+/// The record of a revocation must name a claimant. If no other request needs the resources, it names itself.
+pub(crate) fn without_claimant(id: &AllocationId, found: &Allocation) -> Preemption {
+    let (resource, _) = found.amount.iter().next().expect("an allocation's amount is never empty");
+    Preemption { request: id.clone(), tenant: found.tenant.clone(), resource: resource.clone() }
 }
 
 fn restore(draft: &mut Draft<'_>, id: &AllocationId, epoch: Epoch) -> bool {
     let key = Key::allocation(id);
     let Some(found) = allocation(draft, &key) else { return false };
     let AllocationState::Revoking { grant, .. } = found.state else { return false };
-
-    // Only a preemption can be taken back, and only while the holder's session is still renewed.
-    let is_preempted =
-        status(draft, id).cause.is_none_or(|cause| cause == RevocationCause::Preempted);
-    if grant.epoch != epoch || !is_preempted || eviction::is_evicted(draft.state(), grant.session) {
+    if grant.epoch != epoch || !can_restore(draft.state(), id) {
         return false;
     }
 

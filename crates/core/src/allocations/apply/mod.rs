@@ -2,6 +2,7 @@
 
 pub(crate) mod allocation;
 pub(crate) mod grant;
+pub(crate) mod holding;
 pub(crate) mod pool;
 pub(crate) mod requirement;
-mod units;
+pub(crate) mod units;

@@ -2,27 +2,32 @@
 //!
 //! Capacity and limits are targets: they may be lowered below what is granted, except by `PutPool`.
 //!
-//! Invariant: a tenant cannot be removed while it has allocations or a network names it.
+//! Invariant: a tenant cannot be removed while it has allocations, or a set or network names it.
 
 use std::sync::Arc;
 
 use super::units;
 use crate::{
     allocations::{
-        grant::{PoolChange, TenantChange, Units, tenant_of, units_of},
+        grant::{DEFAULT_TENANT, PoolChange, TenantChange, Units, tenant_of, units_of},
         pool::{Pool, PoolPolicy, Tenant},
         sums::{PoolUse, Sums},
     },
-    base::{key::Key, level::WITH_UNIQUE_POOLS, name::Name},
+    base::{
+        key::Key,
+        level::{WITH_NEEDS, WITH_UNIQUE_POOLS},
+        name::Name,
+    },
     store::{
         apply::draft::Draft,
-        record::{PartitionPolicy, Record},
+        record::Record,
         rejection::{Reason, Rejection},
         reply::Reply,
+        state::State,
     },
 };
 
-const NEW_POLICY: PoolPolicy =
+pub(super) const NEW_POLICY: PoolPolicy =
     PoolPolicy { grace_ms: 30_000, starving_after_ms: 30_000, idle_timeout_ms: 0 };
 
 /// Creates or replaces a pool, unless that lowers a bound below what is granted. Idempotent.
@@ -175,7 +180,7 @@ fn store(
         }
     }
     draft.state().pool_use(name).map_or(Ok(()), check)?;
-    check_referenced_tenants(draft, name, pool)?;
+    check_referenced_tenants(draft.state(), name, pool)?;
     draft.put(&Key::pool(name), Record::Pool(Arc::new(pool.clone())));
     Ok(())
 }
@@ -225,31 +230,51 @@ fn staying(
         })
 }
 
-/// Checks that the pool and the tenant named by a network's policy exist.
-pub(crate) fn has_source(draft: &Draft<'_>, policy: &PartitionPolicy) -> Result<(), Rejection> {
-    let Some((name, tenant)) = policy.source() else { return Ok(()) };
-    let Some(pool) = draft.state().pool(name) else {
-        return Err(Rejection::invalid("policy.pool", format!("there is no pool {name}")));
+/// Checks that the pool and the tenant that a set or network names exist. `prefix` begins the names of their fields.
+pub(crate) fn check_source(
+    state: &State,
+    prefix: &str,
+    name: &Name,
+    tenant: &Name,
+) -> Result<(), Rejection> {
+    let Some(pool) = state.pool(name) else {
+        return Err(Rejection::invalid(
+            format!("{prefix}pool"),
+            format!("there is no pool {name}"),
+        ));
     };
-    match pool.tenants.contains_key(tenant) {
-        true => Ok(()),
-        false => {
-            let rule = format!("pool {name} has no tenant {tenant}");
-            Err(Rejection::invalid("policy.tenant", rule))
-        }
+    if admits_tenant(state, pool, tenant) {
+        return Ok(());
     }
+
+    let rule = if tenant.as_str() == DEFAULT_TENANT && state.level() >= WITH_NEEDS {
+        let known: Vec<_> = pool.tenants.keys().take(10).map(|tenant| tenant.as_str()).collect();
+        format!("must name a tenant of pool {name}, which has {}", known.join(", "))
+    } else {
+        format!("pool {name} has no tenant {tenant}")
+    };
+    Err(Rejection::invalid(format!("{prefix}tenant"), rule))
 }
 
-fn check_referenced_tenants(draft: &Draft<'_>, name: &Name, pool: &Pool) -> Result<(), Rejection> {
-    for network in draft.state().networks_of(name) {
-        let Some(Record::Network(found)) =
-            draft.get(&Key::network(network)).map(|record| &record.value)
-        else {
-            continue;
-        };
-        let tenant = found.spec.policy.tenant.as_ref();
-        if let Some(tenant) = tenant.filter(|tenant| !pool.tenants.contains_key(*tenant)) {
-            let message = format!("network {network} names tenant {tenant}, which stays");
+/// Returns whether a new request may name a tenant. A pool without tenants has the default one.
+pub(crate) fn admits_tenant(state: &State, pool: &Pool, tenant: &Name) -> bool {
+    let is_implied = pool.tenants.is_empty() && tenant.as_str() == DEFAULT_TENANT;
+    pool.tenants.contains_key(tenant) || (is_implied && state.level() >= WITH_NEEDS)
+}
+
+/// Describes a set or network for messages.
+pub(crate) fn user(state: &State, name: &Name) -> String {
+    let kind = if state.get(&Key::set(name)).is_some() { "shard set" } else { "network" };
+    format!("{kind} {name}")
+}
+
+fn check_referenced_tenants(state: &State, name: &Name, pool: &Pool) -> Result<(), Rejection> {
+    for network in state.networks_of(name) {
+        let Some((_, tenant)) = state.source(network) else { continue };
+        let stays = pool.tenants.contains_key(&tenant)
+            || (state.level() >= WITH_NEEDS && tenant_of(pool, &tenant).is_some());
+        if !stays {
+            let message = format!("{} names tenant {tenant}, which stays", user(state, network));
             let rejection = Rejection::new(Reason::PreconditionFailed, message);
             return Err(Rejection { field: "tenants".into(), ..rejection });
         }
@@ -279,7 +304,7 @@ pub(crate) fn delete(draft: &mut Draft<'_>, name: &Name) -> Result<Reply, Reject
         return Err(unknown(name));
     }
     if let Some(network) = draft.state().networks_of(name).next() {
-        let message = format!("network {network} names pool {name}");
+        let message = format!("{} names pool {name}", user(draft.state(), network));
         return Err(Rejection::new(Reason::PreconditionFailed, message));
     }
     if let Some(in_use) = draft.state().pool_use(name) {

@@ -22,7 +22,7 @@ use crate::{
     },
 };
 
-/// The maximum number of units in a pool.
+/// The maximum number of units of a pool or a worker.
 const UNITS_MAX: usize = 1_024;
 const UNIT_BYTES_MAX: usize = 64;
 
@@ -104,7 +104,7 @@ pub(crate) fn has_all_units(draft: &Draft<'_>, id: &AllocationId, amount: &Resou
 pub(crate) fn put(draft: &mut Draft<'_>, pool: &Name, units: Units) -> Result<(), Rejection> {
     let state = draft.state();
     let known = units_of(state, pool).cloned().unwrap_or_default();
-    validate(&units)?;
+    validate(&units, "units", "pool")?;
 
     // A resource cannot switch between a number and named units while some of it is granted.
     for resource in units.keys().chain(known.keys()) {
@@ -137,20 +137,21 @@ pub(crate) fn put(draft: &mut Draft<'_>, pool: &Name, units: Units) -> Result<()
     Ok(())
 }
 
-fn validate(units: &Units) -> Result<(), Rejection> {
+/// Checks the units of a pool or a worker. `place` is that word, and `field` where errors are reported.
+pub(crate) fn validate(units: &Units, field: &str, place: &str) -> Result<(), Rejection> {
     if units.values().map(Vec::len).sum::<usize>() > UNITS_MAX {
-        return Err(Rejection::invalid("units", format!("at most {UNITS_MAX} in a pool")));
+        return Err(Rejection::invalid(field, format!("at most {UNITS_MAX} in a {place}")));
     }
 
     let variables: BTreeSet<String> =
         unit_variables(units).into_iter().map(|(variable, _)| variable).collect();
     if variables.len() < units.len() {
         let rule = "resources whose names differ in more than case and punctuation, since each names a variable";
-        return Err(Rejection::invalid("units", rule));
+        return Err(Rejection::invalid(field, rule));
     }
 
     for (resource, names) in units {
-        let invalid = |rule: String| Err(Rejection::invalid(format!("units[{resource}]"), rule));
+        let invalid = |rule: String| Err(Rejection::invalid(format!("{field}[{resource}]"), rule));
         let is_allowed = |symbol: char| symbol.is_ascii_alphanumeric() || "._-:/@".contains(symbol);
         let mut seen = BTreeSet::new();
         for name in names {

@@ -115,7 +115,8 @@ pub const LEVELS: &[(Level, &str)] = &[
          locks and existing networks; a put can keep its entry's deadline and session; creating a pool never changes one; \
          all clusters have the same defaults; rejections name fencing tokens; a network stores the choice to drop failed \
          messages; a shard set is a record of its own, and its partitions can have names; a network's partitions keep \
-         their numbers",
+         their numbers; sets need resources, and workers have named units; a partition is assigned only with its allocation, \
+         and keeps it when it moves; a pin can reserve its worker; workers are drained together",
     ),
 ];
 
@@ -245,6 +246,9 @@ pub const WITH_ROOM: Level = Level(13);
 pub const WITH_SETS: Level = Level(13);
 /// From this level, a network's partitions keep their numbers, and the owner of one whose processes all leave can save it first.
 pub(crate) const WITH_STABLE_NUMBERS: Level = Level(13);
+/// From this level, a partition is assigned only with its allocation and keeps that when it moves, sets have needs, and workers
+/// have named units.
+pub const WITH_NEEDS: Level = Level(13);
 
 impl Level {
     /// The level at which every log begins. Assumed for a member or client that does not report its

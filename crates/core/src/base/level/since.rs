@@ -18,7 +18,10 @@ use crate::{
         alert::{AlertContent, Severity},
         setting::{self, SETTINGS},
     },
-    connections::connection::{ConnectionAction, ConnectionObservation},
+    connections::{
+        connection::{ConnectionAction, ConnectionObservation},
+        link::LinkCommand,
+    },
     keys::expiry::ExpiryCommand,
     registry::{plan::Basis, policy::PolicyCommand, status::Report},
     sessions::apply::eviction::Eviction,
@@ -54,6 +57,7 @@ impl Command {
             Self::ReleasePartition { id, epoch: _ } => id.since(),
             Self::RequireAllocations { partitions } => of_ids(partitions),
             Self::Set(_) => super::WITH_SETS,
+            Self::RegisterWithUnits(..) => super::WITH_NEEDS,
             Self::ScaleProcesses(command) => command.basis.since(),
             Self::ReportConnections { session: _, reports } => {
                 newest(reports.iter().map(|report| report.seen.since()))
@@ -101,7 +105,10 @@ impl Command {
                 it.since().max(super::WITH_KEPT_DEADLINES)
             }
             Self::Pool(command) => command.since(),
-            Self::Link(_) => WITH_LINKS,
+            Self::Link(LinkCommand::Report(..) | LinkCommand::Forget(_)) => WITH_LINKS,
+            Self::Link(
+                LinkCommand::Connect(_) | LinkCommand::Disconnect(_) | LinkCommand::ReportPeers(..),
+            ) => super::WITH_SETS,
             Self::RecordAction(crate::cluster::action::MemberAction::Elected { .. }) => {
                 super::WITH_ELECTIONS
             }
@@ -132,6 +139,7 @@ impl PoolCommand {
             | Self::Enforce(_) => WITH_LEASES,
             Self::AcquireFor(..) => WITH_JOBS,
             Self::CreateIfAbsent(..) => WITH_POOL_IF_ABSENT,
+            Self::Return(_) => super::WITH_NEEDS,
         }
     }
 }
@@ -158,10 +166,11 @@ impl PolicyCommand {
                 newest(reports.iter().map(|(id, report)| id.since().max(report.since())))
                     .max(WITH_REPORTS)
             }
-            Self::Configure(..) => WITH_HEARTBEATS,
+            Self::Configure(_, change) => change.since().max(WITH_HEARTBEATS),
             Self::Settle(_) => WITH_BREAKERS,
             Self::DrainServing(_) => super::WITH_SERVING_DRAINS,
             Self::CordonServing(_) => super::WITH_ROOM,
+            Self::PinAlone(..) | Self::DrainAll(..) => super::WITH_NEEDS,
         }
     }
 }

@@ -132,6 +132,10 @@ fn of_policy(command: &PolicyCommand) -> Option<(NoticeKind, Action)> {
         PolicyCommand::Pin(ids, worker) => {
             (NoticeKind::PartitionPinned, Action::on(ids).with_worker(worker.as_ref()))
         }
+        PolicyCommand::PinAlone(id, worker) => {
+            let action = Action::on([id]).with_worker(Some(worker));
+            (NoticeKind::PartitionPinned, action.with_detail("alone"))
+        }
         PolicyCommand::Unpin(ids) => (NoticeKind::PartitionUnpinned, Action::on(ids)),
         PolicyCommand::Resume(ids) => (NoticeKind::PartitionResumed, Action::on(ids)),
         _ => return None,

@@ -27,7 +27,7 @@ pub(crate) fn set_back(draft: &mut Draft<'_>, to_ms: u64) -> Reply {
     if to_ms >= times.from_ms {
         return Reply::Changed { changed: 0 };
     }
-    let kinds = [Kind::Allocation, Kind::ConnectionStatus, Kind::Alert, Kind::Link];
+    let kinds = [Kind::Allocation, Kind::ConnectionStatus, Kind::Alert, Kind::Link, Kind::Holding];
     let records = kinds.into_iter().flat_map(|kind| state.records_of(kind));
     let mut changed = 0;
     for (key, versioned) in records {
@@ -81,6 +81,12 @@ impl Times {
                 let mut link = found.as_ref().clone();
                 link.set_back(self.to_ms);
                 Record::Link(Arc::new(link))
+            }
+            Record::Holding(found) => {
+                let mut holding = found.as_ref().clone();
+                holding.revoked_until_ms =
+                    found.revoked_until_ms.map(|at| self.adjust_deadline(at));
+                Record::Holding(Arc::new(holding))
             }
             _ => return None,
         };

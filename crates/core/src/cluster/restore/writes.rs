@@ -84,6 +84,8 @@ fn is_data(key: &Key, record: &Record) -> bool {
         Kind::Entry => record.session().is_none() && !is_worker_report(&key.bytes),
         Kind::Network
         | Kind::Set
+        | Kind::PartitionNeeds
+        | Kind::Edge
         | Kind::Pool
         | Kind::PoolUnits
         | Kind::Role
@@ -109,7 +111,9 @@ impl State {
             | Command::Set(SetCommand::Convert(_)) => false,
             Command::ReshapeNetwork(_) if &*event.origin.label == SCALER => false,
             // The names of a set are stored only in its partitions.
-            Command::Set(SetCommand::Change { .. } | SetCommand::Sync { .. }) => true,
+            Command::Set(
+                SetCommand::Change { .. } | SetCommand::Sync { .. } | SetCommand::Add { .. },
+            ) => true,
             _ => event.changes.iter().any(changes_data),
         };
         if self.level >= WITH_LAST_WRITE && is_write {

@@ -28,7 +28,7 @@ use crate::{
         set::{
             Set, ShardSet, ShardSetOptions,
             former::{self, SHARDS_MAX, process_id},
-            new_partition, refuse_as_network,
+            new_partition, not_converted, refuse_as_network,
             workers::RESIZABLE_LABEL,
         },
         standbys::Replicas,
@@ -49,7 +49,7 @@ use crate::{
 pub fn create(state: &State, set: &ShardSet, options: &ShardSetOptions) -> Command {
     let name = set.name.clone();
     // Below its feature level, this command is refused with the advice to finish the upgrade.
-    if state.level() >= WITH_SETS || set.is_named || set.count > SHARDS_MAX {
+    if state.level() >= WITH_SETS || set.is_named || set.count > SHARDS_MAX || options.has_needs() {
         let count = (!set.is_named).then_some(set.count);
         return Command::Set(crate::SetCommand::Create { name, count, options: options.clone() });
     }
@@ -129,6 +129,9 @@ pub(crate) fn configure(
 ) -> Result<Reply, Rejection> {
     let state = draft.state();
     ShardSet::find(state, name)?;
+    if change.has_needs() {
+        return Err(not_converted(name));
+    }
     let network: &Network = state.value(&Key::network(name)).expect("a set is a network");
 
     // Options that cannot be decoded count as the defaults, here as everywhere.
@@ -156,7 +159,8 @@ pub(crate) fn convert(draft: &mut Draft<'_>, name: &Name) -> Reply {
     if let Some(found) = former::find(state, name) {
         let ShardSet { is_named, initial_count, count, is_resized, name: _ } = found;
         let ownership = ownership_options(state, name);
-        set::put(draft, name, Set { is_named, initial_count, count, is_resized, ownership });
+        let set = Set { is_named, initial_count, count, is_resized, ownership, ..Set::default() };
+        set::put(draft, name, set);
         for key in [Key::network(name), key(name), Key::of::<DescribedPartitions>(name)] {
             draft.delete_if_present(&key);
         }
@@ -165,7 +169,7 @@ pub(crate) fn convert(draft: &mut Draft<'_>, name: &Name) -> Reply {
     } else if let Some(found) = state.value::<Set>(&Key::set(name)) {
         let is_missing =
             |number: &u32| state.partition(&PartitionId::new(name.clone(), *number)).is_none();
-        set::add_shards(draft, name, (0..found.count).filter(is_missing));
+        set::add_shards(draft, name, found, (0..found.count).filter(is_missing));
     }
     Reply::Changed { changed: 1 }
 }

@@ -113,7 +113,9 @@ pub(crate) fn make(
         _ => (ApplyOutcome::Created, Generation(1)),
     };
     numbers::refuse_reuse(draft.state(), name, assignment)?;
-    pool::has_source(draft, &spec.policy)?;
+    if let Some((pool, tenant)) = spec.policy.source() {
+        pool::check_source(draft.state(), "policy.", pool, tenant)?;
+    }
     let mut partitions = partitions(draft, name, &spec, assignment);
     requirement::validate_demand(&spec.policy, &partitions)?;
     let connections = connections(draft.settings(), name, &spec, assignment);
@@ -142,6 +144,7 @@ pub(crate) fn make(
         end_partition(draft, &key, &staying);
     }
     put_changed(draft, partitions);
+    requirement::refit_network(draft, name, &policy);
     for key in keys_except(draft, &KeyRange::in_network(Kind::Connection, name), &connections) {
         draft.delete(&key);
     }

@@ -8,7 +8,7 @@ use super::{ownership::partition, status::status};
 use crate::{
     base::{
         key::{Key, PartitionId},
-        level::WITH_GATE,
+        level::{WITH_GATE, WITH_NEEDS},
         name::Name,
     },
     registry::{
@@ -60,6 +60,13 @@ pub(crate) fn adopt_splits(draft: &mut Draft<'_>) {
 /// Marks a partition's handoff as failed. It continues until some owner serves, which may be the same one.
 pub(crate) fn fail(draft: &mut Draft<'_>, id: &PartitionId) {
     update(draft, id, true);
+}
+
+/// Forgets the handoff of a partition that has to wait for a pool. It would keep its place in the gate for as long as that lasts.
+pub(crate) fn abandon(draft: &mut Draft<'_>, id: &PartitionId) {
+    draft.remember_since(WITH_NEEDS, id, |facts| {
+        facts.handoff.take_if(|handoff| handoff.ended_ms.is_none());
+    });
 }
 
 /// Ends a partition's handoff, if it is served now.

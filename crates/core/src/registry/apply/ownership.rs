@@ -13,7 +13,7 @@
 //!
 //! Invariants: only an unowned partition is granted, and only to a worker that is active, has its last ready copy or takes it back, has the
 //! required labels, owns no other partition of the same anti-affinity groups, has capacity for all
-//! its partitions, and holds the named session. Each grant has a new epoch, the revision of the
+//! its partitions, is not reserved for another, and holds the named session. The partition must have what it needs of a pool. Each grant has a new epoch, the revision of the
 //! grant (changing an owned partition's processes also starts one: see `network`). No worker is
 //! granted more than the settings allow. An ownership ends only when the owner releases it or its
 //! session ends.
@@ -32,11 +32,20 @@ use super::{
 };
 use crate::{
     access::{Need, Right},
-    allocations::{apply::allocation, sums::Sums},
+    allocations::{
+        apply::{
+            allocation,
+            holding::{self, WorkerPicks},
+        },
+        clearance::Clearance,
+        holding::records_of_grant,
+        needs::{PartitionNeeds, limit_on},
+        sums::Sums,
+    },
     base::{
         id::{Epoch, SessionId},
         key::{Key, KeyRange, LoadId, PartitionId},
-        level::{WITH_BREAKERS, WITH_COMPONENTS, WITH_ISOLATION, WITH_ROOM},
+        level::{WITH_BREAKERS, WITH_COMPONENTS, WITH_ISOLATION, WITH_NEEDS, WITH_ROOM},
         name::Name,
         shell::shell_word,
     },
@@ -47,12 +56,12 @@ use crate::{
         plan::{Basis, counts_on},
         policy::{
             PROBATION_CRASHES, PartitionFacts, StateLoss, has_announced_stop, has_gate, is_served,
-            needs_gate, needs_room, of_partition as policy_of,
+            needs_gate, needs_room, of_partition as policy_of, reserved_against,
         },
         room::{Room, is_protected},
         set::{Set, ShardSet, workers::shard_set_label},
         standbys::{of_partition as replicas_of, promotable, standbys_of},
-        unsettled::{owned_by, unsettled},
+        unsettled::{moving, owned_by},
     },
     sessions::apply::eviction::is_evicted,
     store::{
@@ -75,6 +84,8 @@ pub(crate) fn assign(draft: &mut Draft<'_>, grants: &[Grant]) -> Result<Reply, R
     let mut groups =
         GroupMembers::new(|partition| partition.owner.as_ref().map(|owner| &owner.worker));
     let mut needed: BTreeMap<&Name, Sums> = BTreeMap::new();
+    let mut clearance = Clearance::of(draft.state());
+    let mut picks = WorkerPicks::default();
 
     for Grant { partition: id, owner } in grants {
         let key = Key::partition(id);
@@ -96,6 +107,13 @@ pub(crate) fn assign(draft: &mut Draft<'_>, grants: &[Grant]) -> Result<Reply, R
             continue;
         }
 
+        if clearance.awaited(id).is_some() {
+            continue;
+        }
+        let Some(units) = picks.take(draft.state(), id, &partition, &owner.worker) else {
+            continue;
+        };
+
         debug_assert!(partition.owner.is_none(), "only an unowned partition is granted");
         debug_assert!(partition.epoch < Some(epoch), "each grant has a higher epoch");
         let granted_to = Arc::new(Partition {
@@ -108,6 +126,7 @@ pub(crate) fn assign(draft: &mut Draft<'_>, grants: &[Grant]) -> Result<Reply, R
         groups.changed(id, &partition, &granted_to);
         needed.entry(&owner.worker).or_default().add(&partition.demand);
         draft.put(&key, Record::Partition(Arc::clone(&granted_to)));
+        holding::begin(draft, id, owner, units);
 
         if partition.epoch.is_some() {
             policy::note_motion(draft, id, &partition);
@@ -161,6 +180,7 @@ fn may_own(
     let holds_session = worker.session == Some(owner.session);
 
     holds_session
+        && reserved_against(draft.state(), &owner.worker, id).is_none()
         && lacks(worker, partition).is_none()
         && serves(draft.state(), worker, &id.network)
         && lacked_component(draft, id, worker, partition).is_none()
@@ -171,9 +191,11 @@ fn may_own(
 /// same, unless that is a suspect, and its drain waits for the next standby.
 #[must_use]
 pub fn last_copy(state: &State, id: &PartitionId) -> Option<Owner> {
-    let standby = standbys_of(state, id)
-        .iter()
-        .find(|standby| standby.is_ready && !is_evicted(state, standby.session))?;
+    let standby = standbys_of(state, id).iter().find(|standby| {
+        standby.is_ready
+            && !is_evicted(state, standby.session)
+            && reserved_against(state, &standby.worker, id).is_none()
+    })?;
 
     let is_suspect = policy_of(state, id).is_some_and(|facts| facts.crashes >= PROBATION_CRASHES);
     if is_suspect || !promotable(state, id).is_empty() {
@@ -182,8 +204,7 @@ pub fn last_copy(state: &State, id: &PartitionId) -> Option<Owner> {
     Some(Owner { worker: standby.worker.clone(), session: standby.session })
 }
 
-/// Returns whether a worker has capacity for its current partitions plus this one. Resources that
-/// the worker does not declare are unlimited.
+/// Returns whether a worker has capacity for its current partitions plus this one.
 fn has_capacity<'a>(
     draft: &Draft<'_>,
     needed: &mut BTreeMap<&'a Name, Sums>,
@@ -192,7 +213,7 @@ fn has_capacity<'a>(
     partition: &Partition,
 ) -> bool {
     let before = || draft.state().worker_use(name).cloned().unwrap_or_default();
-    let gives = |resource: &Name| Some(worker.capacity.get(resource)).filter(|gives| *gives > 0);
+    let gives = |resource: &Name| limit_on(partition, worker, resource);
     needed.entry(name).or_insert_with(before).exceeded(&partition.demand, gives).is_none()
 }
 
@@ -548,7 +569,10 @@ pub(crate) fn takes_partition(
     let rejection = match worker(draft, target) {
         None => unknown(target),
         Some(worker) if worker.state == WorkerState::Active => {
-            let Some(lack) = why_unsuitable(draft, &worker, id, partition) else { return Ok(()) };
+            let reserved = reserved_against(draft.state(), target, id);
+            let lack = why_unsuitable(draft, &worker, id, partition)
+                .or(reserved.map(|other| format!("is reserved for {other}")));
+            let Some(lack) = lack else { return Ok(()) };
             Rejection::new(Reason::PreconditionFailed, format!("worker {target} {lack}"))
         }
         Some(worker) => {
@@ -602,6 +626,8 @@ fn why_unsuitable(
 #[derive(Default)]
 struct ExpectedLoad {
     coming: u64,
+    /// The partitions and their grants.
+    records: u64,
     bytes: u64,
 }
 
@@ -614,8 +640,7 @@ fn fit(draft: &Draft<'_>, targets: &BTreeSet<Name>) -> Result<(), Rejection> {
 
     let mut expected: BTreeMap<&Name, ExpectedLoad> =
         targets.iter().map(|target| (target, ExpectedLoad::default())).collect();
-    let moving =
-        unsettled::<Partition>(draft.state()).filter(|(.., partition)| partition.target.is_some());
+    let moving = moving(draft.state()).filter(|(.., partition)| partition.target.is_some());
     let moved = draft.changes().iter().map(|change| &change.key);
     for key in moving.map(|(key, ..)| key).chain(moved).collect::<BTreeSet<_>>() {
         let Some(partition) = &partition(draft, key) else { continue };
@@ -623,9 +648,15 @@ fn fit(draft: &Draft<'_>, targets: &BTreeSet<Name>) -> Result<(), Rejection> {
         let has_arrived = partition.owner.as_ref().is_some_and(|owner| owner.worker == *target);
         if !has_arrived && let Some(load) = expected.get_mut(target) {
             load.coming += 1;
+            load.records += 1;
             load.bytes += size::release_size_of_partition(key, partition, target);
             if let Some(id) = key.as_partition() {
-                load.bytes += draft.state().bytes_of_connections(&id);
+                let state = draft.state();
+                load.bytes += state.bytes_of_connections(&id);
+                if state.level() >= WITH_NEEDS {
+                    load.records += records_of_grant(state, &id) - 1;
+                    load.bytes += state.bytes_of_allocations(&id);
+                }
             }
         }
     }
@@ -650,7 +681,7 @@ fn check_target_limits(
     check_partition_limit(draft, "target", target, session, load.coming)?;
 
     let limits = [
-        (records + load.coming, "session_records_max", settings.session_records_max),
+        (records + load.records, "session_records_max", settings.session_records_max),
         (held + load.bytes, "session_record_bytes_max", settings.session_record_bytes_max),
     ];
     for (count, limit, max) in limits {
@@ -665,7 +696,7 @@ fn check_target_limits(
 /// changed.
 pub(crate) fn cancel_move(draft: &mut Draft<'_>, key: &Key, partition: &Partition) -> bool {
     let kept = Partition { state: PartitionState::Assigned, target: None, ..partition.clone() };
-    if kept == *partition || key.as_partition().is_some_and(|id| draft.policy(&id).must_release) {
+    if kept == *partition || key.as_partition().is_some_and(|id| is_release_final(draft, &id)) {
         return false;
     }
     put(draft, key, kept);
@@ -676,6 +707,11 @@ pub(crate) fn cancel_move(draft: &mut Draft<'_>, key: &Key, partition: &Partitio
         handoff::fail(draft, &id);
     }
     true
+}
+
+/// Returns whether nothing may cancel or postpone the request to release a partition: it was removed, or its grant was revoked.
+pub(crate) fn is_release_final(draft: &Draft<'_>, id: &PartitionId) -> bool {
+    draft.policy(id).must_release || holding::is_revoked(draft, id)
 }
 
 /// Asks a worker to release a partition, if it owns it. Returns whether anything changed.
@@ -720,7 +756,7 @@ pub(crate) fn relinquish(draft: &mut Draft<'_>, key: &Key, ending: Ending) {
     let Some(partition) = partition(draft, key) else { return };
     let mut target = partition.target.clone();
     if let Some(id) = key.as_partition() {
-        allocation::ownership_ended(draft, &id);
+        holding::end(draft, &id, &partition);
         status::remove(draft, &id);
         if draft.policy(&id).must_release {
             draft.remember(&id, PartitionFacts::end_removal);
@@ -800,6 +836,7 @@ fn delete_unless_owned(draft: &mut Draft<'_>, key: &Key) -> Option<Arc<Partition
         allocation::partition_gone(draft, &id);
         status::remove(draft, &id);
         draft.delete_if_present(&Key::throughput(&id));
+        draft.delete_if_present(&Key::of::<PartitionNeeds>(&id));
         draft.forget(&id);
         draft.delete_if_present(&Key::load(&LoadId::Partition(id)));
     }

@@ -11,6 +11,7 @@ use super::{
     worker::{self, worker},
 };
 use crate::{
+    allocations::{holding::is_outdated, needs::limit_on},
     base::{
         id::SessionId,
         key::{Key, PartitionId},
@@ -24,9 +25,9 @@ use crate::{
         policy::{
             Cordon, Motion, PolicyCommand, PolicyStep, Purpose, StateLoss, cordons, due,
             is_cordoned, is_served, is_stopping, is_warming_up, keeps_serving, needs_gate,
-            needs_room, of_partition, of_partitions, warms_up,
+            needs_room, of_partition, of_partitions, of_partitions_where, warms_up,
         },
-        room::is_protected,
+        room::{Room, is_protected},
         standbys::{of_partition as replicas_of, promotable, successor},
         status::{self as reported, OwnerState},
     },
@@ -69,6 +70,8 @@ pub(crate) fn run(draft: &mut Draft<'_>, command: &PolicyCommand) -> Result<Repl
         PolicyCommand::Uncordon(name) => uncordon(draft, name),
         PolicyCommand::DrainServing(name) => super::worker::drain_serving(draft, name),
         PolicyCommand::Pin(ids, target) => pin(draft, ids, target.as_ref()),
+        PolicyCommand::PinAlone(id, worker) => pin_alone(draft, id, worker),
+        PolicyCommand::DrainAll(names, drain) => worker::drain_all(draft, names, *drain),
         PolicyCommand::Unpin(ids) => unpin(draft, ids),
         PolicyCommand::Resume(ids) => resume(draft, ids),
         PolicyCommand::Ready(id, session) => {
@@ -140,7 +143,7 @@ fn unpin(draft: &mut Draft<'_>, ids: &[PartitionId]) -> Result<Reply, Rejection>
     let mut changed = 0;
     for id in ids {
         require_partition(draft, id)?;
-        let was_pinned = draft.remember(id, |facts| facts.pinned = None);
+        let was_pinned = draft.remember(id, |facts| facts.pin(None));
         changed += u32::from(was_pinned);
     }
     Ok(Reply::Changed { changed })
@@ -228,10 +231,46 @@ fn pin(
 
     let mut changed = 0;
     for (id, to) in moves {
-        let is_new = draft.remember(&id, |facts| facts.pinned = to);
+        let is_new = draft.remember(&id, |facts| facts.pin(to));
         changed += u32::from(is_new);
     }
     Ok(Reply::Changed { changed })
+}
+
+/// Pins a partition to a worker and reserves that. If the worker is full, the leader moves the partition once the others have left.
+fn pin_alone(draft: &mut Draft<'_>, id: &PartitionId, name: &Name) -> Result<Reply, Rejection> {
+    let state = draft.state();
+    let partition = require_partition(draft, id)?;
+    ownership::takes_partition(draft, name, id, &partition)?;
+
+    let refuse = |why: String| {
+        let rejection = Rejection::new(Reason::PreconditionFailed, format!("worker {name} {why}"));
+        Err(Rejection { field: "target".into(), ..rejection })
+    };
+    let mut pinned = of_partitions_where(state, |facts| facts.pinned.as_ref() == Some(name));
+    if let Some((other, _)) = pinned.find(|(other, _)| other != id) {
+        return refuse(format!("cannot be reserved while {other} is pinned to it"));
+    }
+    let target = worker(draft, name).ok_or_else(|| worker::unknown(name))?;
+    for (resource, amount) in partition.demand.iter() {
+        if limit_on(&partition, &target, resource).is_some_and(|most| amount > most) {
+            return refuse(format!(
+                "has too little {resource} for {id}, even without other partitions"
+            ));
+        }
+    }
+
+    let is_owner = partition.owner.as_ref().is_some_and(|owner| owner.worker == *name);
+    if is_owner || Room::of(state).with_queued().fits(id, name) {
+        ownership::move_partitions(draft, &[(id.clone(), Some(name.clone()))], &Basis::default())?;
+    } else {
+        overrule(draft, id, Some(name));
+    }
+    let is_new = draft.remember(id, |facts| {
+        facts.pinned = Some(name.clone());
+        facts.is_alone = true;
+    });
+    Ok(Reply::Changed { changed: is_new.into() })
 }
 
 /// Lets each pin follow its partition, if the network's new `partitions` have it unchanged under another number.
@@ -283,7 +322,7 @@ pub(crate) fn overrule(draft: &mut Draft<'_>, id: &PartitionId, target: Option<&
     draft.remember(id, |record| {
         record.overrule();
         if record.pinned.as_ref() != target {
-            record.pinned = None;
+            record.pin(None);
         }
     });
     status::forget_error(draft, id);
@@ -458,12 +497,16 @@ fn release_to(
     standby: Option<&Name>,
 ) -> bool {
     let Some(owner) = &partition.owner else { return false };
-    if !is_warming_up(draft.state(), partition) {
+    let is_outdated = partition.state == PartitionState::Assigned && is_outdated(draft.state(), id);
+    if !is_outdated && !is_warming_up(draft.state(), partition) {
         return false;
     }
 
     let mut target = standby.or(partition.target.as_ref()).cloned();
-    if is_protected(draft.state(), partition) {
+    if is_outdated {
+        // It leaves even if no other worker has room, and may return to its owner with its new needs.
+        target = target.filter(|next| draft.room().fits(id, next));
+    } else if is_protected(draft.state(), partition) {
         // Only an operator's `resume` ends the wait of a drain without naming a worker.
         target = target.or_else(|| draft.room().first_fit(id));
         if !target.as_ref().is_some_and(|next| draft.room().fits(id, next)) {

@@ -12,6 +12,7 @@
 use super::standbys;
 use crate::{
     Resources,
+    allocations::{grant::tenant_of, requirement::Requirement},
     base::{key::PartitionId, level::WITH_KEPT_LINEAGE, name::Name},
     registry::{
         policy::{DeletedSet, Purpose},
@@ -50,6 +51,26 @@ pub(crate) fn check(
         ));
     }
     check_copies(state, set, needs, count)
+}
+
+/// Checks that a pool could grant each of `count` shards what it requires. A shard splits only when its children have their grants.
+pub(crate) fn check_pool(
+    state: &State,
+    name: &Name,
+    wanted: &Requirement,
+    count: u32,
+) -> Result<(), Rejection> {
+    let Some(pool) = state.pool(&wanted.pool) else { return Ok(()) };
+    let limits = tenant_of(pool, &wanted.tenant).unwrap_or_default().limit;
+    for (resource, amount) in wanted.amount.iter() {
+        let most = pool.capacity.get(resource).min(*limits.get(resource).unwrap_or(&u64::MAX));
+        if most / amount < u64::from(count) {
+            let why =
+                format!("pool {} has {resource} for only {} shards", wanted.pool, most / amount);
+            return Err(refusal(name, &why));
+        }
+    }
+    Ok(())
 }
 
 /// Starts a resize, once the new shards exist. Counts them.
@@ -121,7 +142,7 @@ pub(crate) fn split(draft: &mut Draft<'_>, id: &PartitionId, record: &mut Replic
         let parent = draft.policy(id);
         draft.remember(&child, |it| {
             it.handoff = parent.handoff_in_progress().cloned();
-            it.pinned = it.pinned.take().or(parent.pinned);
+            it.pinned = it.pinned.take().or(parent.pinned.filter(|_| !parent.is_alone));
         });
         standbys::put(draft, &child, Replicas { parent: None, ..standbys::get(draft, &child) });
     }

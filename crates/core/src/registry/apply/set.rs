@@ -4,12 +4,15 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use super::{ownership, policy::Ending, resize};
 use crate::{
+    allocations::{
+        apply::pool::check_source,
+        needs::{self, Needs, PartitionNeeds, source_of},
+    },
     base::{
         key::{Key, KeyRange, Kind, PartitionId},
         name::Name,
     },
     registry::{
-        options::OwnershipOptions,
         policy::{BreakerOf, DeletedSet, LostPools},
         set::{
             Members, SHARDS_MAX, Set, ShardSet, ShardSetOptions, former, new_partition,
@@ -37,8 +40,7 @@ pub(crate) fn create(
         Some(count) => ShardSet::new(name.as_str(), count)?,
         None => ShardSet::named(name.as_str())?,
     };
-    let ownership = options.applied_to(&OwnershipOptions::default());
-    ownership.validate()?;
+    let configured = configured(state, &Set::default(), options)?;
     if state.get(&Key::set(name)).or_else(|| state.get(&Key::network(name))).is_some() {
         return Err(Rejection::new(Reason::StalePlan, format!("the name {name} is taken")));
     }
@@ -50,12 +52,34 @@ pub(crate) fn create(
         initial_count: wanted.initial_count,
         count: restored.unwrap_or(wanted.count),
         is_resized: restored.is_some(),
-        ownership,
+        ..configured
     };
-    add_shards(draft, name, 0..set.count);
+    add_shards(draft, name, &set, 0..set.count);
     put(draft, name, set);
     adopt_workers(draft, name);
     Ok(Reply::Changed { changed: 1 })
+}
+
+/// Returns a set's record after a change of its options, if they are valid.
+fn configured(state: &State, stored: &Set, change: &ShardSetOptions) -> Result<Set, Rejection> {
+    let set = stored.with(change);
+    set.ownership.validate()?;
+    needs::validate(set.needs.iter().map(|(resource, _)| resource), &set.requires)?;
+    if change.drops_pool && change.pool.is_some() {
+        return Err(Rejection::invalid("pool", "must not be given and removed in one change"));
+    }
+
+    match source_of(&set) {
+        None if set.tenant.is_some() => {
+            return Err(Rejection::invalid("tenant", "requires a pool"));
+        }
+        // A set keeps the default tenant when its pool gets others.
+        Some((pool, tenant)) if source_of(&set) != source_of(stored) => {
+            check_source(state, "", &pool, &tenant)?;
+        }
+        _ => {}
+    }
+    Ok(set)
 }
 
 /// Counts the capacity of a new record's workers in shards. They may have registered while a set of its name was a network.
@@ -105,21 +129,61 @@ pub(crate) fn change(
         return Err(Rejection::invalid("remove", format!("must not have {both}, which is added")));
     }
 
-    let is_live = |id: &PartitionId| {
-        state.partition(id).is_some_and(|it| it.state != PartitionState::Deleted)
-    };
-    added.retain(|id| !is_live(id));
-    removed.retain(is_live);
+    added.retain(|id| !is_live(state, id));
+    removed.retain(|id| is_live(state, id));
     size_after(state, name, added.len(), removed.len())?;
 
     for id in &removed {
         ownership::remove(draft, id);
     }
-    let fresh = Arc::new(new_partition());
+    let fresh = fresh(state, record(state, name)?, None);
     for id in &added {
         add(draft, id, &fresh);
     }
     Ok(Reply::Changed { changed: u32::try_from(added.len() + removed.len()).unwrap_or(u32::MAX) })
+}
+
+/// Adds partitions with needs of their own, or replaces the own needs of those that are present.
+pub(crate) fn add_with_needs(
+    draft: &mut Draft<'_>,
+    name: &Name,
+    names: &[String],
+    own: &PartitionNeeds,
+) -> Result<Reply, Rejection> {
+    let state = draft.state();
+    require_named(state, name)?;
+    needs::validate(own.needs.keys(), &own.requires)?;
+    let ids = ids(name, "names", names)?;
+    size_after(state, name, ids.iter().filter(|id| !is_live(state, id)).count(), 0)?;
+
+    let own = (*own != PartitionNeeds::default()).then(|| Arc::new(own.clone()));
+    let fresh = fresh(state, record(state, name)?, own.as_deref());
+    let mut changed = 0;
+    for id in &ids {
+        let is_new = !is_live(state, id);
+        if is_new {
+            add(draft, id, &fresh);
+        }
+
+        let key = Key::of::<PartitionNeeds>(id);
+        let differs = state.value::<PartitionNeeds>(&key) != own.as_deref();
+        match &own {
+            Some(own) if differs => draft.put(&key, Record::PartitionNeeds(Arc::clone(own))),
+            Some(_) => {}
+            None => draft.delete_if_present(&key),
+        }
+        changed += u32::from(is_new || differs);
+    }
+    Ok(Reply::Changed { changed })
+}
+
+fn is_live(state: &State, id: &PartitionId) -> bool {
+    state.partition(id).is_some_and(|partition| partition.state != PartitionState::Deleted)
+}
+
+/// Returns a partition of a set as it is created.
+fn fresh(state: &State, set: &Set, own: Option<&PartitionNeeds>) -> Arc<Partition> {
+    Arc::new(Needs::in_set(state, set, own).recorded_in(new_partition()))
 }
 
 /// Checks that `name` is a named set.
@@ -169,10 +233,15 @@ fn ids(set: &Name, field: &str, names: &[String]) -> Result<BTreeSet<PartitionId
 }
 
 /// Adds the shards with these numbers.
-pub(crate) fn add_shards(draft: &mut Draft<'_>, set: &Name, numbers: impl Iterator<Item = u32>) {
-    let fresh = Arc::new(new_partition());
+pub(crate) fn add_shards(
+    draft: &mut Draft<'_>,
+    name: &Name,
+    set: &Set,
+    numbers: impl Iterator<Item = u32>,
+) {
+    let fresh = fresh(draft.state(), set, None);
     for number in numbers {
-        add(draft, &PartitionId::new(set.clone(), number), &fresh);
+        add(draft, &PartitionId::new(name.clone(), number), &fresh);
     }
 }
 
@@ -189,7 +258,8 @@ fn add(draft: &mut Draft<'_>, id: &PartitionId, fresh: &Arc<Partition>) {
         owner: tombstone.owner.clone(),
         epoch: tombstone.epoch,
         state: PartitionState::Releasing,
-        ..new_partition()
+        // The owner still has what the removed shard needed.
+        ..if tombstone.processes.is_empty() { (*tombstone).clone() } else { new_partition() }
     };
     ownership::put(draft, &key, returning);
     ownership::insist_on_release(draft, id);
@@ -210,25 +280,28 @@ pub(crate) fn resize(draft: &mut Draft<'_>, name: &Name, count: u32) -> Result<R
         return Err(resize::refusal(name, "its merged partitions have yet to be released"));
     }
     let set = ShardSet::of_record(name, stored);
-    resize::check(state, &set, &new_partition().demand, count, SHARDS_MAX)?;
+    let needs = Needs::in_set(state, stored, None);
+    resize::check(state, &set, &needs.worker, count, SHARDS_MAX)?;
+    if let Some(wanted) = &needs.pool {
+        resize::check_pool(state, name, wanted, count)?;
+    }
 
     put(draft, name, Set { count, is_resized: true, ..stored.clone() });
-    add_shards(draft, name, before..count);
+    add_shards(draft, name, stored, before..count);
     Ok(resize::begin(draft, name, before, count))
 }
 
-/// Changes some ownership options of a set, and keeps the others.
+/// Changes some options of a set, and keeps the others.
 pub(crate) fn configure(
     draft: &mut Draft<'_>,
     name: &Name,
     change: &ShardSetOptions,
 ) -> Result<Reply, Rejection> {
     let stored = record(draft.state(), name)?;
-    let ownership = change.applied_to(&stored.ownership);
-    ownership.validate()?;
-    let has_changed = ownership != stored.ownership;
+    let set = configured(draft.state(), stored, change)?;
+    let has_changed = set != *stored;
     if has_changed {
-        put(draft, name, Set { ownership, ..stored.clone() });
+        put(draft, name, set);
     }
     Ok(Reply::Changed { changed: has_changed.into() })
 }

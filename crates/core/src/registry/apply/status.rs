@@ -340,7 +340,7 @@ fn postpone(draft: &mut Draft<'_>, id: &PartitionId, partition: &Partition, owne
     let is_insisted =
         state.worker(&owner.worker).is_some_and(|worker| has_announced_stop(state, worker))
             || is_evicted(state, owner.session)
-            || draft.policy(id).must_release
+            || ownership::is_release_final(draft, id)
             || draft.options(&id.network).release_deadline_ms.is_some();
     let continues = partition.target.is_some() || !is_active(draft, &owner.worker);
     if state.level() < WITH_POSTPONED_MOVES || is_insisted || !continues {

@@ -3,7 +3,7 @@
 //! Invariants: a worker that is not down has a live session; while that session lives, no other
 //! session can register the worker's name.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
     blame, ownership,
@@ -11,6 +11,11 @@ use super::{
     standbys::waits_for_standby,
 };
 use crate::{
+    allocations::{
+        apply::{holding, units},
+        grant::Units,
+        holding::{counting_units, units_of_worker},
+    },
     base::{
         id::{Revision, SessionId},
         key::{Key, LoadId},
@@ -21,8 +26,8 @@ use crate::{
     keys::apply::validate::ADDRESS_BYTES_MAX,
     registry::{
         policy::{
-            Cordon, WorkerName, has_announced_stop, is_cordoned, is_served, keeps_serving,
-            needs_gate,
+            Cordon, Drain, WorkerName, WorkerUnits, has_announced_stop, is_cordoned, is_served,
+            keeps_serving, needs_gate,
         },
         set::workers,
         unsettled::owned_by,
@@ -34,15 +39,18 @@ use crate::{
         record::{Load, PartitionState, Record, Worker, WorkerState},
         rejection::{Reason, Rejection},
         reply::Reply,
+        state::State,
     },
 };
 
-/// Registers a worker, or updates its address, capacity and labels. Idempotent.
+/// Registers a worker, or updates its address, capacity, labels and units. Idempotent.
 pub(crate) fn register(
     draft: &mut Draft<'_>,
     command: &RegisterWorker,
+    units: &Units,
 ) -> Result<Reply, Rejection> {
     validate(command, draft.state().level())?;
+    units::validate(units, "units", "worker")?;
     session::require(draft, command.session)?;
     let RegisterWorker { name, session, address, capacity, labels } = command.clone();
 
@@ -77,12 +85,47 @@ pub(crate) fn register(
         blame::owe_share(draft, &name);
     }
 
+    check_units_in_use(draft.state(), &name, units)?;
+    draft.remember(&WorkerUnits(&name), |known| known.clone_from(units));
+
+    let capacity = counting_units(capacity, units);
     let worker = Worker { address, capacity, labels, state, session: Some(session) };
     let worker = workers::registered(draft.state(), worker)?;
     if known.as_deref() != Some(&worker) {
-        draft.put(&Key::worker(&name), Record::Worker(Arc::new(worker)));
+        draft.put(&Key::worker(&name), Record::Worker(Arc::new(worker.clone())));
     }
+    holding::check_owner(draft, &name, &worker, units);
     Ok(Reply::Done)
+}
+
+/// Returns whether a worker is registered exactly so, and the command would change nothing.
+#[must_use]
+pub fn is_registered(state: &State, command: &RegisterWorker, units: &Units) -> bool {
+    let Some(known) = state.worker(&command.name) else { return false };
+    let RegisterWorker { name, session, address, capacity, labels } = command.clone();
+    let capacity = counting_units(capacity, units);
+    let wanted = Worker { address, capacity, labels, state: known.state, session: Some(session) };
+
+    workers::registered(state, wanted).is_ok_and(|wanted| wanted == **known)
+        && units_of_worker(state, &name).map_or(units.is_empty(), |known| known == units)
+}
+
+/// Checks that no resource switches between an amount and named units while partitions use it. Their owners know either all
+/// their units or none.
+fn check_units_in_use(state: &State, name: &Name, units: &Units) -> Result<(), Rejection> {
+    let none = Units::new();
+    let known = units_of_worker(state, name).unwrap_or(&none);
+    for resource in units.keys().chain(known.keys()) {
+        let switches = units.contains_key(resource) != known.contains_key(resource);
+        if switches && state.worker_use(name).is_some_and(|used| used.get(resource) > 0) {
+            let message = format!(
+                "the partitions of worker {name} use {resource}, so it cannot start or stop naming its units; drain or restart the worker first"
+            );
+            let rejection = Rejection::new(Reason::PreconditionFailed, message);
+            return Err(Rejection { field: "units".into(), ..rejection });
+        }
+    }
+    Ok(())
 }
 
 fn validate(command: &RegisterWorker, level: Level) -> Result<(), Rejection> {
@@ -115,6 +158,33 @@ pub(crate) fn drain(draft: &mut Draft<'_>, name: &Name, drain: bool) -> Result<R
         blame::owe_share(draft, name);
     }
     Ok(Reply::Changed { changed: 0 })
+}
+
+/// Drains the workers that have a session, or ends their drains. Counts the partitions that are to move.
+pub(crate) fn drain_all(
+    draft: &mut Draft<'_>,
+    names: &[Name],
+    how: Drain,
+) -> Result<Reply, Rejection> {
+    let mut moving = 0;
+    for name in BTreeSet::from_iter(names) {
+        let Ok(session) = live_session(draft, name) else { continue };
+        let reply = match how {
+            Drain::Serving => drain_serving(draft, name)?,
+            Drain::Forced => drain(draft, name, true)?,
+            // A worker that stops or is evicted stays drained until it has gone.
+            Drain::Ended if is_leaving(draft.state(), name, session) => continue,
+            Drain::Ended => drain(draft, name, false)?,
+        };
+        if let Reply::Changed { changed } = reply {
+            moving += changed;
+        }
+    }
+    Ok(Reply::Changed { changed: moving })
+}
+
+fn is_leaving(state: &State, name: &Name, session: SessionId) -> bool {
+    is_evicted(state, session) || state.worker(name).is_some_and(|it| has_announced_stop(state, it))
 }
 
 /// Drains a worker, and leaves each of its partitions with it until the leader has found room for it.
@@ -286,6 +356,7 @@ pub(crate) fn leave(
     }
 
     draft.forget(&WorkerName(name));
+    draft.forget(&WorkerUnits(name));
     draft.delete(&Key::worker(name));
     draft.delete(&Key::load(&LoadId::Worker(name.clone())));
     Ok(Reply::Done)

@@ -21,6 +21,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::handoff::has_gate;
 pub(crate) use self::record::{
     BreakerOf, Cordon, DeletedSet, LostPools, NextPartition, PolicyId, Subject, WorkerName,
+    WorkerUnits,
 };
 pub use self::{
     breaker::{Breaker, breaker},
@@ -33,6 +34,7 @@ pub use self::{
     state_loss::{Continuity, StateLoss, continuity},
 };
 use crate::{
+    allocations::holding::is_outdated,
     base::{
         id::SessionId,
         key::{Key, Kind, PartitionId},
@@ -113,6 +115,21 @@ pub enum PolicyCommand {
     Died(SessionId, String),
     /// Like `Cordon`, with the drain of `DrainServing`.
     CordonServing(Name),
+    /// Pins a partition to a worker, which then takes no other. The leader moves the others away when there is room for them.
+    PinAlone(PartitionId, Name),
+    /// Drains workers together, so that no partition moves from one of them to another. Skips those that are down.
+    DrainAll(Vec<Name>, Drain),
+}
+
+/// How [`PolicyCommand::DrainAll`] drains its workers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Drain {
+    /// Each keeps a partition until another worker has room for it.
+    Serving,
+    /// They release their partitions even if no other worker has room.
+    Forced,
+    /// They accept partitions again.
+    Ended,
 }
 
 /// A step that a partition's policies have made due.
@@ -152,6 +169,10 @@ pub fn due(
             let is_evicted = is_evicted(state, partition.owner.as_ref()?.session);
             let missed = options.release_deadline_ms.filter(|ms| waited_ms >= *ms && !is_evicted);
             return missed.map(PolicyStep::Evict);
+        }
+        // It waits for no successor, since its owner may not keep it.
+        if is_outdated(state, id) {
+            return (!record.is_postponed(state, now_ms)).then_some(PolicyStep::Release);
         }
         let target = partition.target.as_ref().map(|name| state.worker(name));
         match target.map(|it| it.filter(|it| it.state == WorkerState::Active)) {
@@ -254,7 +275,7 @@ pub(crate) fn keeps_serving(state: &State, worker: &Worker) -> bool {
 pub fn needs_room(state: &State, id: &PartitionId, partition: &Partition) -> bool {
     if state.level() >= WITH_ROOM {
         let owner = partition.owner.as_ref().and_then(|owner| state.worker(&owner.worker));
-        return owner.is_some_and(|worker| keeps_serving(state, worker));
+        return owner.is_some_and(|worker| keeps_serving(state, worker)) && !is_outdated(state, id);
     }
 
     let session = partition.owner.as_ref().and_then(|owner| state.policy(&owner.session));
@@ -263,6 +284,26 @@ pub fn needs_room(state: &State, id: &PartitionId, partition: &Partition) -> boo
         // A worker that stops takes its partitions out of the gate.
         && of_partition(state, id).is_some_and(|it| it.is_gated)
         && crate::registry::standbys::promotable(state, id).is_empty()
+}
+
+/// Returns the workers that a pin reserves, each with the one partition that it takes.
+pub fn alone(state: &State) -> impl Iterator<Item = (&Name, &PartitionId)> {
+    state.reserved.iter()
+}
+
+/// Returns the partition that has a worker to itself, if there is one.
+#[must_use]
+pub fn reserved_for<'a>(state: &'a State, worker: &Name) -> Option<&'a PartitionId> {
+    state.reserved.get(worker)
+}
+
+/// Returns the other partition that keeps `id` off a worker, if there is one.
+pub(crate) fn reserved_against<'a>(
+    state: &'a State,
+    worker: &Name,
+    id: &PartitionId,
+) -> Option<&'a PartitionId> {
+    reserved_for(state, worker).filter(|other| *other != id)
 }
 
 /// Returns the cordoned names, in order.

@@ -11,6 +11,7 @@ use super::{
     timing::{AVOID_MS, MEMORY_MS, PATIENCE_MS, RECOVERY_MS},
 };
 use crate::{
+    allocations::holding::is_outdated,
     base::{
         extensible::Since,
         id::Epoch,
@@ -80,6 +81,8 @@ pub struct PartitionFacts {
     pub fallback: Option<Name>,
     /// Whether it was removed during this ownership. Its owner must release it, even if its name has returned since.
     pub must_release: bool,
+    /// Whether the worker that it is pinned to takes no other partition.
+    pub is_alone: bool,
 }
 
 impl PartitionFacts {
@@ -182,6 +185,17 @@ impl PartitionFacts {
         self.handoff_in_progress().is_some_and(|it| it.purpose == Purpose::Split)
     }
 
+    /// Pins it to a worker that it shares with others, or removes its pin.
+    pub(crate) fn pin(&mut self, worker: Option<Name>) {
+        self.pinned = worker;
+        self.is_alone = false;
+    }
+
+    /// Returns the worker that it has to itself.
+    pub(super) fn reserved_worker(&self) -> Option<&Name> {
+        self.pinned.as_ref().filter(|_| self.is_alone)
+    }
+
     /// Drops the facts that an operator's decision overrides.
     pub(crate) fn overrule(&mut self) {
         (self.former, self.may_wait, self.failures) = (Vec::new(), false, Failures::default());
@@ -193,7 +207,7 @@ impl PartitionFacts {
     /// Records that the ownership of a removed partition has ended. If its name has returned, that is a new partition, which
     /// inherits nothing. A pin was set after the return.
     pub(crate) fn end_removal(&mut self) {
-        *self = Self { pinned: self.pinned.take(), ..Self::default() };
+        *self = Self { pinned: self.pinned.take(), is_alone: self.is_alone, ..Self::default() };
     }
 
     /// Returns the record without the facts that no longer matter.
@@ -212,7 +226,7 @@ impl PartitionFacts {
             pruned.forget_crashes();
         }
         let is_releasing = partition.state == PartitionState::Releasing || self.must_release;
-        if !is_releasing && !is_warming_up(state, partition) {
+        if !is_releasing && !is_warming_up(state, partition) && !is_outdated(state, id) {
             (pruned.moving_ms, pruned.is_warm) = (None, false);
             pruned.is_gated = false;
         }

@@ -13,12 +13,13 @@ use super::{
     partition::PartitionFacts,
 };
 use crate::{
+    allocations::grant::Units,
     base::{
         extensible::extensible,
         id::SessionId,
         key::{ConnectionId, Key, Kind, PartitionId},
         level::{
-            WITH_BREAKERS, WITH_GATE, WITH_HEARTBEATS, WITH_KEPT_LINEAGE, WITH_LINKS,
+            WITH_BREAKERS, WITH_GATE, WITH_HEARTBEATS, WITH_KEPT_LINEAGE, WITH_LINKS, WITH_NEEDS,
             WITH_POLICIES, WITH_PROTECTED_SESSIONS, WITH_REPLICAS, WITH_REPORTS, WITH_ROOM,
             WITH_SERVING_DRAINS, WITH_SETS, WITH_STABLE_NUMBERS, WITH_TEAMS,
         },
@@ -75,6 +76,8 @@ pub struct PolicyRecord {
     pub breaker: Breaker,
     /// Of a network: the number after the highest that it has used. 0 while a partition of the network has that highest one.
     pub next_partition: u32,
+    /// Of a worker: its resources whose units have names.
+    pub units: Units,
 }
 
 /// What the policies remember of a session.
@@ -137,6 +140,8 @@ extensible! {
         32 => fallback in partition, since WITH_ROOM;
         33 => must_release in partition, since WITH_SETS;
         34 => next_partition, since WITH_STABLE_NUMBERS;
+        35 => units, since WITH_NEEDS;
+        36 => is_alone in partition, since WITH_NEEDS;
     }
 }
 
@@ -150,6 +155,7 @@ pub(crate) trait Subject {
 }
 
 pub(crate) struct WorkerName<'a>(pub(crate) &'a Name);
+pub(crate) struct WorkerUnits<'a>(pub(crate) &'a Name);
 pub(crate) struct Cordon<'a>(pub(crate) &'a Name);
 pub(crate) struct LostPools<'a>(pub(crate) &'a Name);
 pub(crate) struct BreakerOf<'a>(pub(crate) &'a Name);
@@ -182,6 +188,7 @@ subjects! {
     SessionId, |it| PolicyId::Session(*it), session: SessionFacts;
     ConnectionId, |it| PolicyId::Connection(it.clone()), faults: ConnectionFaults;
     WorkerName<'_>, |it| PolicyId::Worker(it.0.clone()), lifetime: Lifetime;
+    WorkerUnits<'_>, |it| PolicyId::Worker(it.0.clone()), units: Units;
     Cordon<'_>, |it| PolicyId::Cordon(it.0.clone()), is_marked: bool;
     LostPools<'_>, |it| PolicyId::Network(it.0.clone()), lost_pools: BTreeSet<Name>;
     BreakerOf<'_>, |it| PolicyId::Network(it.0.clone()), breaker: Breaker;
@@ -234,6 +241,7 @@ impl State {
 
     fn write_policy(&mut self, id: &PolicyId, record: Option<Arc<Versioned<Record>>>) {
         if let PolicyId::Partition(id) = id {
+            self.index_reservation(id, record.as_ref().and_then(|it| PolicyRecord::of(&it.value)));
             match record.as_ref().map(|it| &it.value) {
                 Some(Record::Policy(it)) if it.partition.is_active() => {
                     self.active_policies.insert(id.clone(), Arc::clone(it))
@@ -242,6 +250,18 @@ impl State {
             };
         }
         self.policies.write(Key::of::<PolicyRecord>(id), record);
+    }
+
+    /// Updates the index of reserved workers, before a partition's record is replaced.
+    fn index_reservation(&mut self, id: &PartitionId, after: Option<&PolicyRecord>) {
+        if !self.reserved.is_empty()
+            && let Some(worker) = self.policy(id).and_then(PartitionFacts::reserved_worker).cloned()
+        {
+            self.reserved.remove(&worker);
+        }
+        if let Some(worker) = after.and_then(|record| record.partition.reserved_worker()) {
+            self.reserved.insert(worker.clone(), id.clone());
+        }
     }
 
     /// Deletes the records of sessions and connections, which a restore has ended.

@@ -17,14 +17,18 @@
 pub mod former;
 pub(crate) mod workers;
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    allocations::needs::{PartitionNeeds, override_amounts, override_labels},
     base::{
         extensible::extensible,
         key::{Key, PartitionId},
-        level::{WITH_HEARTBEATS, WITH_SETS},
+        level::{WITH_HEARTBEATS, WITH_NEEDS, WITH_SETS},
         name::Name,
+        resources::Resources,
     },
     registry::options::{OwnershipOptions, ownership_options},
     store::{
@@ -55,6 +59,14 @@ extensible! {
         4 => is_resized: bool, since WITH_SETS;
         /// How its partitions change owners.
         5 => ownership: OwnershipOptions, since WITH_SETS;
+        /// What each of its shards needs, of the pool or else of its worker. A named shard can override amounts.
+        6 => needs: Resources, since WITH_NEEDS;
+        /// The labels that the worker of each shard must have. A named shard can override them.
+        7 => requires: BTreeMap<String, String>, since WITH_NEEDS;
+        /// The pool that provides those of its needs that it has.
+        8 => pool: Option<Name>, since WITH_NEEDS;
+        /// The tenant that its allocations are charged to. `None` is the default tenant.
+        9 => tenant: Option<Name>, since WITH_NEEDS;
     }
 }
 
@@ -95,6 +107,16 @@ pub enum SetCommand {
         /// The partitions that the set must have.
         basis: Members,
     },
+    /// Adds partitions with needs of their own to a named set, and replaces the own needs of those that are present. Counts the
+    /// partitions that are new or have changed.
+    Add {
+        /// The set.
+        name: Name,
+        /// The names of the partitions.
+        names: Vec<String>,
+        /// How their needs differ from the set's.
+        needs: PartitionNeeds,
+    },
 }
 
 /// A digest of the ids of a set's partitions, which does not depend on the order in which they were added.
@@ -124,7 +146,7 @@ pub struct ShardSet {
 }
 
 extensible! {
-    /// The ownership options of a shard set. As a change, `None` keeps an option and 0 turns it off. As a result, an option
+    /// The options of a shard set. As a change, `None` keeps an option and 0 turns it off. As a result, an option
     /// that is off is `None`. Durations are at most one hour.
     pub struct ShardSetOptions {
         /// How long the shards of a worker that stops or expires wait for its return, unserved.
@@ -135,6 +157,33 @@ extensible! {
         3 => release_deadline_ms: Option<u64>, since WITH_HEARTBEATS;
         /// How many other workers follow the owner of each shard, at most 4.
         4 => standbys: Option<u32>, since WITH_HEARTBEATS;
+        /// What each shard needs, by resource. As a change, it keeps the resources that it does not name, and 0 removes one.
+        5 => needs: BTreeMap<Name, u64>, since WITH_NEEDS;
+        /// The labels that a shard's worker must have. As a change, it keeps those that it does not name, and an empty value
+        /// removes one.
+        6 => requires: BTreeMap<String, String>, since WITH_NEEDS;
+        /// The pool that provides those of the needs that it has. The others come from the worker.
+        7 => pool: Option<Name>, since WITH_NEEDS;
+        /// The tenant of the pool, which must be named if the pool has tenants. A change of the pool does not keep it.
+        8 => tenant: Option<Name>, since WITH_NEEDS;
+        /// As a change: whether the set stops using its pool.
+        9 => drops_pool: bool, since WITH_NEEDS;
+    }
+}
+
+impl Set {
+    /// Returns the record after a change of its options.
+    pub(crate) fn with(&self, change: &ShardSetOptions) -> Self {
+        let mut set = Self { ownership: change.applied_to(&self.ownership), ..self.clone() };
+        override_amounts(&mut set.needs, &change.needs);
+        override_labels(&mut set.requires, &change.requires);
+
+        if change.drops_pool || (change.pool.is_some() && change.pool != self.pool) {
+            set.pool.clone_from(&change.pool);
+            set.tenant = None;
+        }
+        set.tenant = change.tenant.clone().or(set.tenant);
+        set
     }
 }
 
@@ -169,7 +218,7 @@ impl ShardSet {
     /// Describes the set that has this record.
     #[must_use]
     pub fn of_record(name: &Name, set: &Set) -> Self {
-        let &Set { is_named, initial_count, count, is_resized, ownership: _ } = set;
+        let &Set { is_named, initial_count, count, is_resized, .. } = set;
         Self { name: name.clone(), is_named, initial_count, count, is_resized }
     }
 
@@ -212,16 +261,28 @@ impl ShardSet {
 
 impl ShardSetOptions {
     /// Returns the options that are on.
-    fn of(stored: &OwnershipOptions) -> Self {
+    fn of(set: &Set) -> Self {
+        let stored = &set.ownership;
         Self {
             restart_grace_ms: stored.restart_grace_ms,
             warm_up_ms: stored.warm_up_ms,
             release_deadline_ms: stored.release_deadline_ms,
             standbys: Some(stored.standbys).filter(|count| *count > 0),
+            needs: set.needs.iter().map(|(resource, amount)| (resource.clone(), amount)).collect(),
+            requires: set.requires.clone(),
+            pool: set.pool.clone(),
+            tenant: set.tenant.clone(),
+            drops_pool: false,
         }
     }
 
-    /// Returns the stored options after this change.
+    /// Returns whether it says anything about needs, labels or the pool.
+    pub(crate) fn has_needs(&self) -> bool {
+        let names_pool = self.pool.is_some() || self.tenant.is_some() || self.drops_pool;
+        names_pool || !self.needs.is_empty() || !self.requires.is_empty()
+    }
+
+    /// Returns the stored ownership options after this change.
     pub(crate) fn applied_to(&self, stored: &OwnershipOptions) -> OwnershipOptions {
         let changed = |new: Option<u64>, old: Option<u64>| new.or(old).filter(|ms| *ms > 0);
         OwnershipOptions {
@@ -237,14 +298,28 @@ impl ShardSetOptions {
 /// Returns the options of a set that are on.
 #[must_use]
 pub fn options_of(state: &State, set: &Name) -> ShardSetOptions {
-    ShardSetOptions::of(&ownership_options(state, set))
+    ShardSetOptions::of(&stored_options(state, set))
 }
 
 /// Returns whether a change would leave the options of a set as they are.
 #[must_use]
 pub fn has_options(state: &State, set: &Name, change: &ShardSetOptions) -> bool {
-    let stored = ownership_options(state, set);
-    change.applied_to(&stored) == stored
+    let stored = stored_options(state, set);
+    stored.with(change) == stored
+}
+
+/// Returns a record with the options of a set, whichever way it is stored.
+fn stored_options(state: &State, name: &Name) -> Set {
+    let record = state.value::<Set>(&Key::set(name)).cloned();
+    record.unwrap_or_else(|| Set { ownership: ownership_options(state, name), ..Set::default() })
+}
+
+/// The rejection of what a set can do only once it is a record.
+pub(crate) fn not_converted(name: &Name) -> Rejection {
+    let message = format!(
+        "shard set {name} is still stored as a network, which has no needs or resources; upgrade the Quorate library of all its workers"
+    );
+    Rejection::new(Reason::PreconditionFailed, message)
 }
 
 /// Returns the names of all sets and networks, sorted. Every partition that is not a tombstone belongs to one of them.
@@ -278,7 +353,7 @@ pub fn refuse_as_network(state: &State, name: &Name) -> Result<(), Rejection> {
     })
 }
 
-/// Returns a partition of a set as it is created.
+/// Returns a partition as it is created in a set without needs.
 pub(crate) fn new_partition() -> Partition {
     Partition {
         processes: Vec::new(),

@@ -6,17 +6,19 @@
 
 use std::{borrow::Cow, collections::BTreeMap, net::SocketAddr};
 
-use super::{Set, ShardSet, former, shards};
+use super::{SHARDS, Set, ShardSet, former, not_converted, shards};
 use crate::{
+    allocations::{apply::units, grant::Units, holding::counting_units, pool::RESOURCES_MAX},
     base::{
         id::SessionId,
         key::{Key, KeyRange, Kind},
+        label,
         level::WITH_SETS,
         name::Name,
         resources::Resources,
     },
     registry::{
-        component::{COMPONENT_VALUE, component_label},
+        component::{COMPONENT_LABEL, COMPONENT_VALUE, component_label},
         policy::WARM_UP_LABEL,
     },
     store::{
@@ -33,6 +35,13 @@ pub const RESIZABLE_LABEL: (&str, &str) = ("quorate.resizable", "1");
 /// The label of a worker that takes a shard's number from the partition's id. Those of 0.6.0 need the set to be a network.
 pub const SETS_LABEL: (&str, &str) = ("quorate.sets", "1");
 
+/// The value of [`SETS_LABEL`] if a worker offers CPU. Any other worker registers its number of shards as an amount of CPU, which is
+/// all that a set can count while it is a network.
+const OFFERS_CPU: &str = "2";
+
+/// Leaves space for the labels with which a worker registers for its set.
+const OWN_LABELS_MAX: usize = label::LABELS_MAX - 8;
+
 pub(crate) const LABEL_PREFIX: &str = "shards:";
 const NAMED: &str = "named";
 
@@ -47,13 +56,19 @@ pub struct WorkerOptions {
     pub zone: Option<String>,
     /// Whether it follows a resize.
     pub is_resizable: bool,
+    /// Its own labels, which shards can require and drains can select.
+    pub labels: BTreeMap<String, String>,
+    /// The amounts of its own resources.
+    pub resources: Resources,
+    /// Its own resources whose units have names. Send them [with](RegisterWorker::with_units) the registration.
+    pub units: Units,
 }
 
 impl ShardSet {
     /// Returns the registration of a worker that serves the set at `address`.
     ///
     /// # Errors
-    /// Fails like [`worker_name`].
+    /// Fails like [`worker_name`], and if the worker's own labels or resources are reserved or contradict each other.
     pub fn registration(
         &self,
         address: &str,
@@ -61,8 +76,20 @@ impl ShardSet {
         session: SessionId,
     ) -> Result<RegisterWorker, Rejection> {
         let component = (component_label(former::COMPONENT), COMPONENT_VALUE.to_owned());
-        let mut labels = BTreeMap::from([self.label(), component]);
-        labels.insert(SETS_LABEL.0.to_owned(), SETS_LABEL.1.to_owned());
+        options.validate()?;
+        let mut labels = options.labels.clone();
+        labels.extend([self.label(), component]);
+
+        let mut capacity = counting_units(options.resources.clone(), &options.units);
+        let offers_cpu = capacity.iter().any(|(it, _)| it.as_str() == Resources::CPU_MILLIS);
+        match options.capacity {
+            Some(count) if offers_cpu => capacity.set(shards(), count.into()),
+            Some(count) => capacity.add(&former::needs(count), 1),
+            None => {}
+        }
+        let format = if offers_cpu { OFFERS_CPU } else { SETS_LABEL.1 };
+        labels.insert(SETS_LABEL.0.to_owned(), format.to_owned());
+
         if let Some(zone) = &options.zone {
             labels.insert("zone".to_owned(), zone.clone());
         }
@@ -73,7 +100,7 @@ impl ShardSet {
             name: worker_name(&self.name, address, options)?,
             session,
             address: address.to_owned(),
-            capacity: options.capacity.map(former::needs).unwrap_or_default(),
+            capacity,
             labels,
         })
     }
@@ -122,6 +149,59 @@ impl ShardSet {
     }
 }
 
+impl WorkerOptions {
+    /// Checks the worker's own labels and resources.
+    ///
+    /// # Errors
+    /// Fails with the field `labels` or `resources`, and the rule that it breaks.
+    pub fn validate(&self) -> Result<(), Rejection> {
+        if self.labels.len() > OWN_LABELS_MAX {
+            return Err(Rejection::invalid("labels", format!("at most {OWN_LABELS_MAX}")));
+        }
+        label::validate("labels", &self.labels)?;
+        refuse_reserved_labels("labels", &self.labels)?;
+        if let (Some(zone), Some(label)) = (&self.zone, self.labels.get("zone"))
+            && zone != label
+        {
+            let rule = format!("must not have zone={label}, since the worker's zone is {zone}");
+            return Err(Rejection::invalid("labels", rule));
+        }
+
+        if self.resources.len() + self.units.len() > RESOURCES_MAX {
+            return Err(Rejection::invalid("resources", format!("at most {RESOURCES_MAX}")));
+        }
+        units::validate(&self.units, "resources", "worker")?;
+        if self.resources.get(&shards()) > 0 || self.units.contains_key(&shards()) {
+            let rule = format!("must not name {SHARDS}: give the worker a capacity instead");
+            return Err(Rejection::invalid("resources", rule));
+        }
+        if let Some(both) = self.units.keys().find(|resource| self.resources.get(resource) > 0) {
+            let rule = format!("must give {both} an amount or named units, and not both");
+            return Err(Rejection::invalid("resources", rule));
+        }
+        Ok(())
+    }
+}
+
+/// Rejects the labels with which workers say what they serve.
+pub(crate) fn refuse_reserved_labels(
+    field: &str,
+    labels: &BTreeMap<String, String>,
+) -> Result<(), Rejection> {
+    for prefix in ["quorate.", LABEL_PREFIX, COMPONENT_LABEL] {
+        if let Some(label) = labels.keys().find(|label| label.starts_with(prefix)) {
+            let rule =
+                format!("must not have {label}: names that begin with {prefix} are reserved");
+            return Err(Rejection::invalid(field, rule));
+        }
+    }
+    Ok(())
+}
+
+fn offers_cpu(worker: &Worker) -> bool {
+    worker.labels.get(SETS_LABEL.0).is_some_and(|value| value == OFFERS_CPU)
+}
+
 /// Returns whether a worker follows resizes.
 #[must_use]
 pub fn is_resizable(worker: &Worker) -> bool {
@@ -151,6 +231,9 @@ pub(crate) fn registered(state: &State, worker: Worker) -> Result<Worker, Reject
     if knows_sets(&worker) && former::find(state, &set).is_none() {
         return Ok(counting_shards(worker));
     }
+    if offers_cpu(&worker) {
+        return Err(not_converted(&set));
+    }
     if state.value::<Set>(&Key::set(&set)).is_some() {
         let message = format!(
             "this worker cannot serve the shard set {set}, which is no longer stored as a network; upgrade its Quorate library"
@@ -162,6 +245,9 @@ pub(crate) fn registered(state: &State, worker: Worker) -> Result<Worker, Reject
 
 /// Returns a worker whose capacity counts shards, in place of the unit in which it registers.
 pub(crate) fn counting_shards(worker: Worker) -> Worker {
+    if offers_cpu(&worker) {
+        return worker;
+    }
     let capacity = worker.capacity.iter().map(|(resource, amount)| match resource.as_str() {
         Resources::CPU_MILLIS => (shards(), (amount / former::NEED).max(1)),
         _ => (resource.clone(), amount),

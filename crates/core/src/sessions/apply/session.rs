@@ -117,11 +117,17 @@ pub(crate) fn require(draft: &Draft<'_>, id: SessionId) -> Result<(), Rejection>
     if draft.get(&Key::session(id)).is_some() { Ok(()) } else { Err(expired(id)) }
 }
 
-/// Returns a draft in which every session has ended.
+/// Returns a draft in which every session and every grant has ended.
 pub(crate) fn end_all(state: &State) -> Draft<'_> {
     let mut draft = Draft::new(state);
     for (id, _) in state.sessions() {
         end(&mut draft, id, Ending::Stopped);
+    }
+    // The grants that partitions would keep for their next owners.
+    for (key, _) in state.records_of(Kind::Allocation) {
+        if let Some(id) = key.as_allocation() {
+            allocation::requeue(&mut draft, &id);
+        }
     }
     connection::update_statuses(&mut draft);
     standbys::settle(&mut draft);

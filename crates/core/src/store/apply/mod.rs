@@ -21,13 +21,13 @@ pub(crate) use crate::sessions::apply::session::end_all as end_all_sessions;
 use crate::{
     access,
     allocations::{
-        apply::{allocation, grant, pool, requirement},
-        grant::PoolCommand,
+        apply::{allocation, grant, holding, pool, requirement},
+        grant::{PoolCommand, Units},
     },
     base::{
         id::{SessionId, Term},
         key::Key,
-        level::{Level, WITH_GATE, WITH_LARGE_DELETES, WITH_LINKS, WITH_SETS},
+        level::{Level, WITH_GATE, WITH_LARGE_DELETES, WITH_LINKS, WITH_NEEDS, WITH_SETS},
         name::Name,
     },
     cluster::{
@@ -291,7 +291,8 @@ fn evaluate(
         Command::Evict(eviction) => eviction::evict(&mut draft, eviction)?,
         Command::Policy(command) => policy::run(&mut draft, command)?,
         Command::Etcd(command) => Reply::Etcd(etcd::run(&mut draft, command, origin)?),
-        Command::RegisterWorker(command) => worker::register(&mut draft, command)?,
+        Command::RegisterWorker(command) => worker::register(&mut draft, command, &Units::new())?,
+        Command::RegisterWithUnits(command, units) => worker::register(&mut draft, command, units)?,
         Command::DrainWorker { name, drain } => worker::drain(&mut draft, name, *drain)?,
         Command::LeaveWorker { name, session } => worker::leave(&mut draft, name, *session)?,
         Command::ReportLoads { loads } => worker::report(&mut draft, loads),
@@ -351,6 +352,7 @@ fn run_set(draft: &mut Draft<'_>, command: &SetCommand) -> Result<Reply, Rejecti
             set::check_basis(draft.state(), name, *basis)?;
             set::change(draft, name, add, remove)
         }
+        SetCommand::Add { name, names, needs } => set::add_with_needs(draft, name, names, needs),
         SetCommand::Delete(name) if is_record(draft.state(), name) => set::delete(draft, name),
         SetCommand::Delete(name) => {
             ShardSet::find(draft.state(), name)?;
@@ -377,6 +379,9 @@ fn migrate(draft: &mut Draft<'_>, to: Level) -> Reply {
     }
     if draft.state().level() < WITH_GATE && to >= WITH_GATE {
         handoff::adopt_splits(draft);
+    }
+    if draft.state().level() < WITH_NEEDS && to >= WITH_NEEDS {
+        holding::adopt(draft);
     }
     Reply::Done
 }
@@ -436,7 +441,7 @@ fn is_bounded(command: &Command) -> bool {
 }
 
 /// Bounds the changes of one command, because a revision is never split across messages. Throughput
-/// records, statuses, links, replicas and described partitions are deleted with their partitions and do not count; otherwise a
+/// records, statuses, holdings, links, replicas and described partitions are deleted with their partitions and do not count; otherwise a
 /// network could grow too large to delete. Nor do the options entry of a deleted network, and the connections
 /// that a worker's new address restarts.
 fn within_limits(state: &State, command: &Command, changes: &[Change]) -> Result<(), Rejection> {
@@ -446,9 +451,14 @@ fn within_limits(state: &State, command: &Command, changes: &[Change]) -> Result
         | Kind::Described
         | Kind::PartitionStatus
         | Kind::AllocationStatus
+        | Kind::Holding
+        | Kind::Edge
         | Kind::Link
         | Kind::Replicas => true,
-        Kind::ConnectionStatus => matches!(command, Command::RegisterWorker(_)),
+        Kind::PartitionNeeds => change.current.is_none(),
+        Kind::ConnectionStatus => {
+            matches!(command, Command::RegisterWorker(_) | Command::RegisterWithUnits(..))
+        }
         Kind::Entry if has_unlimited_deletes(state, command) => change.current.is_none(),
         Kind::Entry => matches!(command, Command::DeleteNetwork { .. }),
         _ => false,

@@ -30,6 +30,8 @@ use crate::{
     },
     allocations::{
         grant::{AllocationStatus, PoolUnits},
+        holding::Holding,
+        needs::PartitionNeeds,
         pool::{Allocation, Pool},
     },
     base::{
@@ -37,9 +39,9 @@ use crate::{
         key::{AllocationId, ConnectionId, Key, LoadId, PartitionId, ReplyId, WindowId},
         level::{
             Level, WITH_ACCESS, WITH_ACTIONS, WITH_DELETIONS, WITH_DESCRIPTIONS, WITH_EXPIRY,
-            WITH_LAST_WRITE, WITH_LEASES, WITH_LINKS, WITH_POLICIES, WITH_PROVISIONAL_IDS,
-            WITH_QUOTAS, WITH_REPLICAS, WITH_REPORTS, WITH_SETS, WITH_SWITCHES, WITH_THROUGHPUT,
-            WITH_VIEWS,
+            WITH_LAST_WRITE, WITH_LEASES, WITH_LINKS, WITH_NEEDS, WITH_POLICIES,
+            WITH_PROVISIONAL_IDS, WITH_QUOTAS, WITH_REPLICAS, WITH_REPORTS, WITH_SETS,
+            WITH_SWITCHES, WITH_THROUGHPUT, WITH_VIEWS,
         },
         name::Name,
     },
@@ -50,6 +52,7 @@ use crate::{
     },
     connections::{
         connection::{Connection, ConnectionStatus},
+        edge::{Edge, EdgeId},
         link::{Link, LinkId},
     },
     dataflow::{network::described::DescribedPartitions, throughput::Throughput},
@@ -71,7 +74,7 @@ use crate::{
     streams::{
         notice::{self, MakeNotice},
         place::Place,
-        view::{Grant, Path, Route, join::View},
+        view::{Grant, Path, PathId, Route, join::View},
         watch::Deletions,
     },
 };
@@ -537,7 +540,7 @@ define_kinds! {
         name: "path",
         since: WITH_VIEWS,
         area: Area::Networks,
-        id: ConnectionId,
+        id: PathId,
         value: Path,
         network: Some(Place::Connection),
         worker: None,
@@ -584,8 +587,50 @@ define_kinds! {
         network: Some(Place::Network),
         worker: None,
         session: None,
-        size: |_| 0,
+        size: size::set,
         notice: Some(notice::set),
+    }
+
+    /// A set or partition sends to another.
+    Edge(Arc<Edge>) = 28 {
+        name: "edge",
+        since: WITH_SETS,
+        area: Area::Networks,
+        id: EdgeId,
+        value: Edge,
+        network: Some(Place::Connection),
+        worker: None,
+        session: None,
+        size: |_| 0,
+        notice: None,
+    }
+
+    /// How the needs of a named shard differ from those of its set.
+    PartitionNeeds(Arc<PartitionNeeds>) = 30 {
+        name: "partition_needs",
+        since: WITH_NEEDS,
+        area: Area::Networks,
+        id: PartitionId,
+        value: PartitionNeeds,
+        network: Some(Place::Partition),
+        worker: None,
+        session: None,
+        size: size::partition_needs,
+        notice: None,
+    }
+
+    /// The units that the owner of a partition holds, and whether they are revoked.
+    Holding(Arc<Holding>) = 31 {
+        name: "holding",
+        since: WITH_NEEDS,
+        area: Area::Networks,
+        id: PartitionId,
+        value: Holding,
+        network: Some(Place::Partition),
+        worker: Some(|_, holding, name| holding.worker.as_ref() == Some(name)),
+        session: None,
+        size: size::holding,
+        notice: None,
     }
 }
 

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::source::{Endpoint, Source, owner, read};
 use crate::{
+    allocations::{grant::Units, holding::Holding},
     base::{
         id::Epoch,
         key::{Key, PartitionId},
@@ -72,6 +73,8 @@ pub struct Route {
     pub standby_error: String,
     /// Whether it is in a named set. Its name is that of `partition` then, and it has no shard number or counts.
     pub is_named: bool,
+    /// The named units that its owner holds for it, of its pool and of the worker.
+    pub units: Units,
 }
 
 /// Returns the route of a partition that has no owner and is not a shard.
@@ -94,6 +97,7 @@ pub fn unowned_route(partition: PartitionId) -> Route {
         standbys: Vec::new(),
         standby_error: String::new(),
         is_named: false,
+        units: Units::new(),
     }
 }
 
@@ -172,6 +176,7 @@ impl Route {
 
         self.owner = owner(source, partition);
         self.epoch = partition.epoch.filter(|_| is_owned);
+        self.units = read(source, &self.served_by, Holding::units).unwrap_or_default();
         self.is_loaded = is_owned && status.state == OwnerState::Serving;
         self.is_splitting = replicas.splits_into.is_some();
         self.moving_to.clone_from(&partition.target);

@@ -154,6 +154,11 @@ fn visit_named(change: &Change, visit: &mut dyn FnMut(&[u8])) {
         if let Record::Replicas(replicas) = &record.value {
             replicas.workers().for_each(|worker| visit(worker.as_bytes()));
         }
+        if let Record::Holding(holding) = &record.value
+            && let Some(worker) = &holding.worker
+        {
+            visit(worker.as_bytes());
+        }
     }
 }
 

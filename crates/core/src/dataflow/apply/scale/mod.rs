@@ -12,14 +12,18 @@ use std::collections::BTreeMap;
 
 use crate::{
     allocations::{
-        apply::allocation::{Uses, resize},
+        apply::{
+            allocation::{Uses, resize},
+            holding,
+        },
         grant::{status_of, union},
+        needs::Needs,
         pool::AllocationState,
         sums::Sums,
     },
     base::{
         key::{AllocationId, Key, PartitionId},
-        level::WITH_RESIZED_GRANTS,
+        level::{WITH_NEEDS, WITH_RESIZED_GRANTS},
         name::Name,
         resources::Resources,
     },
@@ -70,7 +74,19 @@ pub(crate) fn scale(draft: &mut Draft<'_>, command: &ScaleProcesses) -> Result<R
             now.remove(&before.demand);
             now.add(&after.demand);
         }
-        needs.push((id, after.demand.clone()));
+        if !holding::has_worker_units(draft, &id, &after) {
+            let message =
+                format!("the units that the owner of {id} holds of its worker cannot change");
+            let rejection = Rejection::new(Reason::CapacityExceeded, message);
+            return Err(Rejection { field: "changes".into(), ..rejection });
+        }
+        let state = draft.state();
+        let pooled = Needs::in_network(state, &network.spec.policy, &id, &after).pool;
+        let amount = match pooled {
+            _ if state.level() < WITH_NEEDS => after.demand.clone(),
+            pooled => pooled.map(|wanted| wanted.amount).unwrap_or_default(),
+        };
+        needs.push((id, amount));
         put(draft, &key, Partition { load_ppm, ..after });
     }
     uses.iter().try_for_each(|(worker, now)| fits(draft, worker, now))?;
@@ -78,7 +94,7 @@ pub(crate) fn scale(draft: &mut Draft<'_>, command: &ScaleProcesses) -> Result<R
     Ok(Reply::Changed { changed })
 }
 
-/// Resizes the partitions' pool grants to their new demand.
+/// Resizes the partitions' pool grants to these amounts.
 fn regrant(draft: &mut Draft<'_>, needs: &[(PartitionId, Resources)]) -> Result<(), Rejection> {
     let state = draft.state();
     if state.level() < WITH_RESIZED_GRANTS {
@@ -95,9 +111,10 @@ fn regrant(draft: &mut Draft<'_>, needs: &[(PartitionId, Resources)]) -> Result<
     let mut resize = |(_, grant, demand): &(&PartitionId, &AllocationId, &Resources)| {
         // A lease shrinks only once its worker reports that the instances have stopped.
         let leased = status_of(state, grant).map(|it| union(demand, &it.leased));
-        let is_kept =
-            leased.is_some() && leased.as_ref() == state.allocation(grant).map(|it| &it.amount);
-        is_kept || resize(draft, &mut uses, grant, leased.as_ref().unwrap_or(demand))
+        let amount = leased.as_ref().unwrap_or(demand);
+        let is_kept = (leased.is_some() || state.level() >= WITH_NEEDS)
+            && state.allocation(grant).is_some_and(|it| it.amount == *amount);
+        is_kept || resize(draft, &mut uses, grant, amount)
     };
     // Failed resizes are retried once, because shrinking some grants frees capacity for others.
     let left: Vec<_> = grants.filter(|it| !resize(it)).collect();
