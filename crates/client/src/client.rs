@@ -90,9 +90,9 @@ impl Client {
     ) -> Result<Self, Error> {
         let pool = EndpointPool::new(&config, &security, &embedding)?;
         let endpoints = pool.endpoints().cloned().collect();
-        let (is_level_confirmed, watch_log) = Default::default();
+        let (confirmed_level, watch_log) = Default::default();
         let link =
-            Arc::new(Link { config, pool, watermark, embedding, is_level_confirmed, watch_log });
+            Arc::new(Link { config, pool, watermark, embedding, confirmed_level, watch_log });
         let (keeper, writes) = (Keeper::new(link.clone()), Writes::default());
         let shared =
             Arc::new(Shared { link, endpoints, security, keeper, writes, feeds: Feeds::default() });

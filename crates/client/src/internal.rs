@@ -27,9 +27,9 @@ pub use crate::{
         endpoint_pool::delay,
         log_limit::LogLimit,
     },
-    cluster::level::any_status,
+    cluster::level::{any_status, confirmed_level},
     cluster::{GetStall, fault_tolerance, replication_stall},
-    connections::links::LinkKeeper,
+    connections::{links::LinkKeeper, peers::Peers},
     dataflow::{
         deployment::{
             STALLED_AFTER, Waited, await_pause, await_switch, is_outdated,
@@ -48,8 +48,8 @@ pub use crate::{
             lifecycle::{Directive, Lifecycle, Notice, Step},
             outbox::Loads,
             partition::{
-                fenced_transaction, has_ended, is_removed, owner_read_revision, resumed,
-                shard_counts,
+                fenced_transaction, has_ended, is_removed, owner_read_revision, release_by,
+                resumed, shard_counts,
             },
             run_lock::RunLock,
             witness::witness,

@@ -19,7 +19,8 @@ pub use quorate_client::{
         snapshot::{OpenedSnapshot, SaveSnapshot},
     },
     connections::{
-        GetConnection, ListConnections, ReportConnections, ReportLinks, RetryConnection,
+        GetConnection, ListConnections, ReportConnections, ReportLinks, ReportPeers,
+        RetryConnection,
     },
     dataflow::{
         definition::{ApplyDefinition, GetDefinition, PlanDefinition},
@@ -34,12 +35,12 @@ pub use quorate_client::{
         policies::{CordonWorker, ListCordons, ListHolds, PinPartitions, ResumePartitions},
         reshape::{Merge, PlanMerge, PlanSplit, Split},
         shard_sets::{
-            AddShards, CreateShardSet, DeleteShardSet, GetShardSet, ListShardSets, RemoveShards,
-            ResizeShardSet, SyncShards, UpdateShardSet,
+            AddShards, ConnectShards, CreateShardSet, DeleteShardSet, DisconnectShards,
+            GetShardSet, ListShardSets, RemoveShards, ResizeShardSet, SyncShards, UpdateShardSet,
         },
         workers::{
-            DrainWorker, LeaveWorker, ListWorkers, MovePartitions, ReleasePartition, ReportLoads,
-            ReportThroughput, WorkerRegistration,
+            DrainWorker, DrainWorkers, LeaveWorker, ListWorkers, MovePartitions, ReleasePartition,
+            ReportLoads, ReportThroughput, WorkerRegistration,
         },
     },
     sessions::{

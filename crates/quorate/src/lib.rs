@@ -62,7 +62,7 @@ pub use self::{
     metrics::Metrics,
     session::Session,
     shards::{
-        Route, Router, Shard, ShardEvent, ShardGuard, ShardId, ShardSet, Shards, Standby,
+        Peer, Route, Router, Shard, ShardEvent, ShardGuard, ShardId, ShardSet, Shards, Standby,
         StatefulShardSet, StatefulShards, WarmUp, WarmUps,
     },
     singleton::{JobError, Singleton, SingletonContext},
@@ -126,7 +126,7 @@ pub mod internal {
         handle::{from_raw, on_current_runtime, with_probe},
         host::Probe,
         mirror::LiveMirror,
-        shards::external::{enroll, find_set},
+        shards::external::{enroll, find_set, units_of},
         shards::map::destination,
         shards::refusal::{Refusal, is_lasting_rejection},
         shards::router::{guard_holding, number_of_key, route_holding},

@@ -287,6 +287,12 @@ impl<O: Operation> Call<O> {
         self.options.timeout.unwrap_or(self.client.config().timeout)
     }
 
+    /// Starts the timeout, which the call and its steps then share.
+    pub(crate) fn started_now(mut self) -> Self {
+        self.options.started = Some(Instant::now());
+        self
+    }
+
     /// Copies this call's timeout, endpoint, consistency and reason to `step`.
     pub(crate) fn step<S>(&self, step: Call<S>) -> Call<S> {
         Call { options: self.options.clone(), ..step }

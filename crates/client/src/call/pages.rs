@@ -138,9 +138,9 @@ impl<O: Operation<Answer: Paged<O::Request>>, const IS_FIRST: bool> Operation
 
 /// Reads a whole list within the call's timeout.
 pub(crate) async fn whole<O: Operation<Answer: Paged<O::Request>>>(
-    mut call: Call<O>,
+    call: Call<O>,
 ) -> Result<Response<O::Output>, Error> {
-    call.options.started = Some(Instant::now());
+    let call = call.started_now();
     match at_one_revision(&call, usize::MAX).await? {
         Some(response) => Ok(response),
         None => call.run().await,

@@ -43,6 +43,7 @@ const RARELY: Duration = Duration::from_secs(10);
 impl Client {
     /// Reports what the worker of `session` observes of its links, at most 1,000 at a time. A report covers all connections
     /// on its link. Follow the links with a watch by worker for [`Kind::Link`], and repeat a report until its record shows it.
+    /// Returns why reports were skipped.
     pub fn report_links(
         &self,
         session: impl Into<SessionId>,
@@ -62,7 +63,7 @@ pub struct ReportLinks {
 impl Write for ReportLinks {}
 
 impl Operation for ReportLinks {
-    type Output = ();
+    type Output = Vec<String>;
     rpc!(Repeatable, holder_service_client::HolderServiceClient.report_links(ReportLinksRequest) -> HolderResponse);
 
     fn request(&self, carried: Carried) -> Self::Request {
@@ -72,8 +73,8 @@ impl Operation for ReportLinks {
         request
     }
 
-    fn read(&self, _answer: Self::Answer) -> Result<(), ConvertError> {
-        Ok(())
+    fn read(&self, answer: Self::Answer) -> Result<Vec<String>, ConvertError> {
+        Ok(answer.skipped)
     }
 }
 

@@ -1,6 +1,7 @@
 //! Connections between partitions: listing them, reading their status and reporting observations.
 
 pub(crate) mod links;
+pub(crate) mod peers;
 
 use std::sync::Arc;
 
@@ -10,7 +11,7 @@ use quorate_core::{
 };
 use quorate_proto::{ConvertError, convert::connection::read_with_status, v1};
 
-pub use crate::connections::links::ReportLinks;
+pub use crate::connections::{links::ReportLinks, peers::ReportPeers};
 use crate::{
     call::{Call, Carried, Operation, Read, Write, rpc},
     client::Client,

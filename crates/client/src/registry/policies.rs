@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use quorate_core::{Name, PartitionId, SessionId, internal::room::WITH_ROOM};
 use quorate_proto::{
     ConvertError,
@@ -10,9 +11,9 @@ use quorate_proto::{
 };
 
 use crate::{
-    call::{Call, Carried, Operation, Read, Write, rpc},
+    call::{Call, Carried, Operation, Read, Response, Write, rpc},
     client::Client,
-    cluster::GetStatus,
+    cluster::{GetStatus, level},
     error::Error,
 };
 
@@ -42,13 +43,26 @@ impl Client {
     ) -> Call<PinPartitions> {
         Call::new(
             self,
-            PinPartitions { partitions: texts(partitions), worker: worker.cloned(), unpin: false },
+            PinPartitions {
+                partitions: texts(partitions),
+                worker: worker.cloned(),
+                unpin: false,
+                alone: false,
+            },
         )
     }
 
     /// Ends pins. Returns how many there were.
     pub fn unpin_partitions(&self, partitions: &[PartitionId]) -> Call<PinPartitions> {
-        Call::new(self, PinPartitions { partitions: texts(partitions), worker: None, unpin: true })
+        Call::new(
+            self,
+            PinPartitions {
+                partitions: texts(partitions),
+                worker: None,
+                unpin: true,
+                alone: false,
+            },
+        )
     }
 
     /// Ends the restart grace, probation or warm-up of partitions, and forgets their crashes and former owners. Returns the
@@ -82,7 +96,8 @@ fn text(value: Option<&impl ToString>) -> String {
 pub struct Hold {
     /// The partition.
     pub partition: PartitionId,
-    /// `affinity`, `restart_grace`, `warm_up`, `crash_loop`, `mass_loss`, `pin`, `link`, `group`, `standby`, `resize`, `room` or `release_deadline`. More may be added.
+    /// `affinity`, `restart_grace`, `warm_up`, `crash_loop`, `mass_loss`, `pin`, `link`, `group`, `standby`, `resize`, `room`,
+    /// `release_deadline`, `pool`, `worker`, `revoked` or `needs`. More may be added.
     pub policy: String,
     /// The worker that the partition waits for or belongs to.
     pub worker: Option<Name>,
@@ -206,6 +221,15 @@ pub struct PinPartitions {
     partitions: Vec<String>,
     worker: Option<Name>,
     unpin: bool,
+    alone: bool,
+}
+
+impl Call<PinPartitions> {
+    /// Gives one partition the worker for itself. The worker's other partitions move away, and it gets no others until the pin ends.
+    pub fn alone(mut self) -> Self {
+        self.operation.alone = true;
+        self
+    }
 }
 
 impl Write for PinPartitions {}
@@ -219,7 +243,12 @@ impl Operation for PinPartitions {
         (request.partitions, request.worker) =
             (self.partitions.clone(), text(self.worker.as_ref()));
         (request.unpin, request.context) = (self.unpin, carried.context);
+        request.alone = self.alone;
         request
+    }
+
+    fn run_call(call: Call<Self>) -> BoxFuture<'static, Result<Response<u32>, Error>> {
+        level::run_with(call.operation.alone.then_some("a worker for one partition alone"), call)
     }
 
     fn read(&self, answer: Self::Answer) -> Result<u32, ConvertError> {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use quorate_core::Name;
 use quorate_proto::{ConvertError, v1};
 
+use super::needs::{Needs, owned_labels};
 use crate::{
     call::{Call, Carried, Operation, Write, rpc},
     client::Client,
@@ -22,6 +23,8 @@ pub struct ChangedShards {
     pub added: Vec<String>,
     /// The names that were removed. Their owners may still be saving them.
     pub removed: Vec<String>,
+    /// The names that the set had already, and whose own needs or labels have changed.
+    pub updated: Vec<String>,
     /// The number of the set's shards after the change.
     pub count: u32,
 }
@@ -37,7 +40,11 @@ impl Client {
         set: &Name,
         names: impl IntoIterator<Item = impl AsRef<str>>,
     ) -> Call<AddShards> {
-        List::new(set, names).call(self, |list| AddShards { list })
+        List::new(set, names).call(self, |list| AddShards {
+            list,
+            needs: Needs::default(),
+            resets_needs: false,
+        })
     }
 
     /// Removes shards from a named set, and skips those that it does not have. Their owners are asked to save and release
@@ -51,13 +58,41 @@ impl Client {
     }
 
     /// Removes and adds shards until a named set has exactly these. Fails with `PRECONDITION_FAILED` and the field `force` if the
-    /// list is empty, or lacks more than half of the set's shards. Otherwise it is like [`Client::add_shards`].
+    /// list is empty, or lacks more than half of the set's shards. Shards that stay keep their own needs. Otherwise it is like
+    /// [`Client::add_shards`].
     pub fn sync_shards(
         &self,
         set: &Name,
         names: impl IntoIterator<Item = impl AsRef<str>>,
     ) -> Call<SyncShards> {
         List::new(set, names).call(self, |list| SyncShards { list, dry_run: false, force: false })
+    }
+}
+
+impl Call<AddShards> {
+    /// Sets what these shards need, where that differs from their set. 0 means none of that resource.
+    ///
+    /// With this or `requires`, the call also replaces the own needs and labels of the shards that exist. Their owners are then
+    /// asked to release them.
+    pub fn needs(mut self, amounts: impl IntoIterator<Item = (impl AsRef<str>, u64)>) -> Self {
+        self.operation.needs.add_amounts(amounts);
+        self
+    }
+
+    /// Sets labels that the workers of these shards must have, where those differ from their set. An empty value lifts the
+    /// set's requirement.
+    pub fn requires(
+        mut self,
+        labels: impl IntoIterator<Item = (impl AsRef<str>, impl AsRef<str>)>,
+    ) -> Self {
+        self.operation.needs.labels.extend(owned_labels(labels));
+        self
+    }
+
+    /// Drops the own needs and labels of the shards that exist, so that those of the set apply.
+    pub fn reset_needs(mut self) -> Self {
+        self.operation.resets_needs = true;
+        self
     }
 }
 
@@ -97,6 +132,8 @@ impl List {
 #[derive(Debug, Clone)]
 pub struct AddShards {
     list: List,
+    needs: Needs,
+    resets_needs: bool,
 }
 
 impl Write for AddShards {}
@@ -109,6 +146,9 @@ impl Operation for AddShards {
         v1::AddShardsRequest {
             name: self.list.set.to_string(),
             names: self.list.names.to_vec(),
+            needs: self.needs.amounts.clone(),
+            requires: self.needs.labels.clone(),
+            reset_needs: self.resets_needs,
             context: carried.context,
         }
     }
@@ -173,5 +213,10 @@ impl Operation for SyncShards {
 }
 
 fn changed(answer: v1::ChangeShardsResponse) -> ChangedShards {
-    ChangedShards { added: answer.added, removed: answer.removed, count: answer.count }
+    ChangedShards {
+        added: answer.added,
+        removed: answer.removed,
+        updated: answer.updated,
+        count: answer.count,
+    }
 }

@@ -5,10 +5,15 @@ use quorate_core::Name;
 pub use quorate_core::ShardSetOptions;
 use quorate_proto::{ConvertError, convert, v1};
 
-pub use super::shard_names::{AddShards, ChangedShards, RemoveShards, SyncShards};
+use super::needs::{Needs, owned_labels};
+pub use super::{
+    shard_edges::{ConnectShards, DisconnectShards},
+    shard_names::{AddShards, ChangedShards, RemoveShards, SyncShards},
+};
 use crate::{
     call::{Call, Carried, Operation, Read, Response, Write, rpc},
     client::Client,
+    cluster::level,
     error::Error,
 };
 
@@ -24,8 +29,10 @@ pub struct ShardSetSummary {
     pub initial_count: u32,
     /// Whether its shards are added and removed by name.
     pub is_named: bool,
-    /// The options that are on.
+    /// The options that are on, with what its shards need and its pool.
     pub options: ShardSetOptions,
+    /// The sets and single shards that the whole set [sends to](Client::connect_shards), sorted.
+    pub sends_to: Vec<String>,
     /// The number of its workers that have a session.
     pub workers: u32,
     /// Shards that their owners serve.
@@ -62,17 +69,29 @@ impl Client {
         count: u32,
         options: ShardSetOptions,
     ) -> Call<CreateShardSet> {
-        Call::new(self, CreateShardSet { name: name.clone(), count: Some(count), options })
+        let needs = Needs::of(&options);
+        Call::new(self, CreateShardSet { name: name.clone(), count: Some(count), options, needs })
     }
 
     /// Creates an empty set whose shards are [added by name](Client::add_shards), unless it exists. Fails like
     /// [`Client::create_shard_set`], and with `LEVEL_TOO_LOW` until all coordinators have version 0.7.0.
+    ///
+    /// ```no_run
+    /// # async fn example(client: quorate_client::Client) -> Result<(), Box<dyn std::error::Error>> {
+    /// let ingest = "ingest".parse()?;
+    /// client.create_named_shard_set(&ingest, Default::default()).pool("licences").needs([("licence", 1)]).await?;
+    /// client.add_shards(&ingest, ["acme", "globex"]).await?;
+    /// client.add_shards(&ingest, ["initech"]).needs([("gpu", 1)]).requires([("disk", "ssd")]).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
     pub fn create_named_shard_set(
         &self,
         name: &Name,
         options: ShardSetOptions,
     ) -> Call<CreateShardSet> {
-        Call::new(self, CreateShardSet { name: name.clone(), count: None, options })
+        let needs = Needs::of(&options);
+        Call::new(self, CreateShardSet { name: name.clone(), count: None, options, needs })
     }
 
     /// Returns one shard set. Fails with `NotFound` if it does not exist. [`Client::list_routes`] has its owners.
@@ -85,9 +104,11 @@ impl Client {
         Call::new(self, ListShardSets(()))
     }
 
-    /// Changes the given options of a shard set, and keeps the others.
+    /// Changes the given options and needs of a shard set, and keeps the others. Owners whose resources no longer match are asked
+    /// to release their shards, a few at a time.
     pub fn update_shard_set(&self, name: &Name, options: ShardSetOptions) -> Call<UpdateShardSet> {
-        Call::new(self, UpdateShardSet { name: name.clone(), options })
+        let needs = Needs::of(&options);
+        Call::new(self, UpdateShardSet { name: name.clone(), options, needs })
     }
 
     /// Starts to grow a shard set to a multiple of its count. That cannot be undone. It is complete once no shard is
@@ -99,6 +120,65 @@ impl Client {
     /// Deletes a shard set. It is refused while the set has running workers. The keys that they have written stay.
     pub fn delete_shard_set(&self, name: &Name) -> Call<DeleteShardSet> {
         Call::new(self, DeleteShardSet { name: name.clone(), force: false })
+    }
+}
+
+impl Call<CreateShardSet> {
+    /// Sets what each shard needs. A shard is assigned only together with these resources. They come from the set's pool if that has
+    /// them, and otherwise from the shard's worker.
+    pub fn needs(mut self, amounts: impl IntoIterator<Item = (impl AsRef<str>, u64)>) -> Self {
+        self.operation.needs.add_amounts(amounts);
+        self
+    }
+
+    /// Sets labels that the worker of each shard must have.
+    pub fn requires(
+        mut self,
+        labels: impl IntoIterator<Item = (impl AsRef<str>, impl AsRef<str>)>,
+    ) -> Self {
+        self.operation.needs.labels.extend(owned_labels(labels));
+        self
+    }
+
+    /// Names the pool that provides the needs.
+    pub fn pool(mut self, pool: impl AsRef<str>) -> Self {
+        self.operation.needs.pool = Some(pool.as_ref().to_owned());
+        self
+    }
+
+    /// Names the pool's tenant that is charged. Only a pool without tenants needs none.
+    pub fn tenant(mut self, tenant: impl AsRef<str>) -> Self {
+        self.operation.needs.tenant = tenant.as_ref().to_owned();
+        self
+    }
+}
+
+impl Call<UpdateShardSet> {
+    /// Changes how much of these resources each shard needs. 0 removes a need.
+    pub fn needs(mut self, amounts: impl IntoIterator<Item = (impl AsRef<str>, u64)>) -> Self {
+        self.operation.needs.add_amounts(amounts);
+        self
+    }
+
+    /// Changes the labels that the worker of each shard must have. An empty value removes one.
+    pub fn requires(
+        mut self,
+        labels: impl IntoIterator<Item = (impl AsRef<str>, impl AsRef<str>)>,
+    ) -> Self {
+        self.operation.needs.labels.extend(owned_labels(labels));
+        self
+    }
+
+    /// Changes the pool that provides the needs. An empty name means none.
+    pub fn pool(mut self, pool: impl AsRef<str>) -> Self {
+        self.operation.needs.pool = Some(pool.as_ref().to_owned());
+        self
+    }
+
+    /// Changes the pool's tenant that is charged.
+    pub fn tenant(mut self, tenant: impl AsRef<str>) -> Self {
+        self.operation.needs.tenant = tenant.as_ref().to_owned();
+        self
     }
 }
 
@@ -133,6 +213,7 @@ pub struct CreateShardSet {
     /// `None` for a named set.
     count: Option<u32>,
     options: ShardSetOptions,
+    needs: Needs,
 }
 
 impl Write for CreateShardSet {}
@@ -146,6 +227,10 @@ impl Operation for CreateShardSet {
             name: self.name.to_string(),
             count: self.count.unwrap_or(0),
             named: self.count.is_none(),
+            needs: self.needs.amounts.clone(),
+            requires: self.needs.labels.clone(),
+            pool: self.needs.pool.clone().unwrap_or_default(),
+            tenant: self.needs.tenant.clone(),
             options: Some((&self.options).into()),
             context: carried.context,
         }
@@ -153,8 +238,9 @@ impl Operation for CreateShardSet {
 
     fn run_call(call: Call<Self>) -> BoxFuture<'static, Result<Response<Self::Output>, Error>> {
         let is_named = call.operation.count.is_none();
+        let created = level::run_with(call.operation.needs.feature(), call);
         // A coordinator of 0.6.0 drops the field `named`, and refuses the count.
-        Box::pin(call.run().map_err(move |error| match error.field() {
+        Box::pin(created.map_err(move |error| match error.field() {
             "count" if is_named => Error::level_too_low(
                 "named shard sets need version 0.7.0 or later: upgrade the coordinators".to_owned(),
             ),
@@ -217,6 +303,7 @@ impl Operation for ListShardSets {
 pub struct UpdateShardSet {
     name: Name,
     options: ShardSetOptions,
+    needs: Needs,
 }
 
 impl Write for UpdateShardSet {}
@@ -229,8 +316,16 @@ impl Operation for UpdateShardSet {
         v1::UpdateShardSetRequest {
             name: self.name.to_string(),
             options: Some((&self.options).into()),
+            needs: self.needs.amounts.clone(),
+            requires: self.needs.labels.clone(),
+            pool: self.needs.pool.clone(),
+            tenant: self.needs.tenant.clone(),
             context: carried.context,
         }
+    }
+
+    fn run_call(call: Call<Self>) -> BoxFuture<'static, Result<Response<Self::Output>, Error>> {
+        level::run_with(call.operation.needs.feature(), call)
     }
 
     fn read(&self, answer: Self::Answer) -> Result<Self::Output, ConvertError> {
@@ -298,12 +393,19 @@ fn changed(answer: v1::ChangeShardSetResponse) -> Result<ChangedShardSet, Conver
 }
 
 fn summary(message: v1::ShardSet) -> Result<ShardSetSummary, ConvertError> {
+    let mut options: ShardSetOptions = message.options.unwrap_or_default().into();
+    options.needs = convert::needs::read_amounts(message.needs, "shard_set.needs")?;
+    options.requires = message.requires;
+    options.pool = convert::optional_name(&message.pool, "shard_set.pool")?;
+    options.tenant = convert::optional_name(&message.tenant, "shard_set.tenant")?;
+
     Ok(ShardSetSummary {
         name: convert::name(&message.name, "shard_set.name")?,
         count: message.count,
         initial_count: message.initial_count,
         is_named: message.named,
-        options: message.options.unwrap_or_default().into(),
+        options,
+        sends_to: message.sends_to,
         workers: message.workers,
         serving: message.serving,
         loading: message.loading,

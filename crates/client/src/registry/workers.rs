@@ -3,20 +3,31 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use futures::future::BoxFuture;
 use quorate_core::{
     Epoch, Key, Kind, LoadId, Name, PartitionId, Record, RegisterWorker, SessionId, Throughput,
     Versioned, Worker,
-    internal::policy::{NETWORK_VALUE, network_label},
+    internal::{
+        lease::Units,
+        policy::{NETWORK_VALUE, network_label},
+    },
 };
 use quorate_proto::{
     ConvertError,
-    convert::{record::keyed_record, throughput::report},
+    convert::{
+        needs::{read_units, unit_names},
+        record::keyed_record,
+        throughput::report,
+    },
     v1,
 };
 
+pub use super::drains::{DrainWorkers, DrainedWorkers};
 use crate::{
-    call::{Call, Carried, Operation, Read, Write, rpc},
+    call::{Call, Carried, Operation, Read, Response, Write, rpc},
     client::Client,
+    cluster::level,
+    error::Error,
 };
 
 impl Client {
@@ -44,11 +55,11 @@ impl Client {
         let WorkerProfile { address, capacity, labels } = profile;
         let (name, session) = (name.clone(), session.into());
         let worker = RegisterWorker { name, session, address, capacity, labels };
-        Call::new(self, WorkerRegistration(Arc::new(worker)))
+        Call::new(self, WorkerRegistration { worker: Arc::new(worker), units: Units::new() })
     }
 
     /// Reports the observed loads of what `session` owns, in parts per million of each one's
-    /// capacity. Loads are written in batches, and only if they changed enough. Returns the number
+    /// capacity, or for a shard in millionths of any unit. Loads are written in batches, and only if they changed enough. Returns the number
     /// accepted, which excludes those that the session no longer owns.
     pub fn report_loads(
         &self,
@@ -87,7 +98,7 @@ impl Client {
 
     /// Lists all workers, sorted by name.
     pub fn list_workers(&self) -> Call<ListWorkers> {
-        Call::new(self, ListWorkers)
+        Call::new(self, ListWorkers { without_loads: false })
     }
 
     /// Atomically asks the owners of `partitions` to release them to `target`, or to any other
@@ -138,7 +149,18 @@ impl WorkerProfile {
 
 /// Registers a worker.
 #[derive(Debug, Clone)]
-pub struct WorkerRegistration(Arc<RegisterWorker>);
+pub struct WorkerRegistration {
+    worker: Arc<RegisterWorker>,
+    units: Units,
+}
+
+impl Call<WorkerRegistration> {
+    /// Declares the worker's resources that consist of named units, such as its GPUs. The capacity of each is its number of units.
+    pub fn units(mut self, units: Units) -> Self {
+        self.operation.units = units;
+        self
+    }
+}
 
 impl Write for WorkerRegistration {}
 
@@ -151,15 +173,21 @@ impl Operation for WorkerRegistration {
     );
 
     fn request(&self, carried: Carried) -> v1::RegisterWorkerRequest {
-        let RegisterWorker { name, session, address, capacity, labels } = self.0.as_ref();
+        let RegisterWorker { name, session, address, capacity, labels } = self.worker.as_ref();
         v1::RegisterWorkerRequest {
             name: name.to_string(),
             session: Some((*session).into()),
             address: address.clone(),
             capacity: Some(capacity.into()),
             labels: labels.clone(),
+            units: unit_names(&self.units),
             context: carried.context,
         }
+    }
+
+    fn run_call(call: Call<Self>) -> BoxFuture<'static, Result<Response<()>, Error>> {
+        let has_units = !call.operation.units.is_empty();
+        level::run_with(has_units.then_some("a worker with named units"), call)
     }
 
     fn read(&self, _answer: v1::RegisterWorkerResponse) -> Result<(), ConvertError> {
@@ -254,8 +282,13 @@ impl Operation for DrainWorker {
     );
 
     fn request(&self, carried: Carried) -> v1::DrainWorkerRequest {
-        let (name, undrain) = (self.name.to_string(), self.undrain);
-        v1::DrainWorkerRequest { name, undrain, force: self.force, context: carried.context }
+        v1::DrainWorkerRequest {
+            name: self.name.to_string(),
+            labels: BTreeMap::new(),
+            undrain: self.undrain,
+            force: self.force,
+            context: carried.context,
+        }
     }
 
     fn read(&self, answer: v1::DrainWorkerResponse) -> Result<u32, ConvertError> {
@@ -295,7 +328,17 @@ impl Operation for LeaveWorker {
 
 /// Lists workers.
 #[derive(Debug, Clone)]
-pub struct ListWorkers;
+pub struct ListWorkers {
+    without_loads: bool,
+}
+
+impl Call<ListWorkers> {
+    /// Does not compute the workers' loads, so that the cost does not grow with their partitions. The loads may then be 0.
+    pub fn without_loads(mut self) -> Self {
+        self.operation.without_loads = true;
+        self
+    }
+}
 
 /// A stored worker with its partition count and load.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -306,8 +349,10 @@ pub struct FoundWorker {
     pub worker: Versioned<Arc<Worker>>,
     /// The number of partitions that the worker owns.
     pub partitions: u32,
-    /// The last reported load, in parts per million, or 0 if there is none.
+    /// Its load, in parts per million of its fair share.
     pub load_ppm: u64,
+    /// Its resources that consist of named units.
+    pub units: Units,
 }
 
 impl Read for ListWorkers {}
@@ -322,7 +367,10 @@ impl Operation for ListWorkers {
     );
 
     fn request(&self, carried: Carried) -> v1::ListWorkersRequest {
-        v1::ListWorkersRequest { read: Some(carried.read.into()) }
+        v1::ListWorkersRequest {
+            without_loads: self.without_loads,
+            read: Some(carried.read.into()),
+        }
     }
 
     fn read(&self, answer: v1::ListWorkersResponse) -> Result<Vec<FoundWorker>, ConvertError> {
@@ -334,12 +382,12 @@ impl Operation for ListWorkers {
 }
 
 fn found(summary: v1::WorkerSummary) -> Result<FoundWorker, ConvertError> {
-    let v1::WorkerSummary { worker, partitions, load_ppm } = summary;
+    let v1::WorkerSummary { worker, partitions, load_ppm, units } = summary;
     let record = worker.ok_or_else(|| ConvertError::new("worker", "required"))?;
     let (key, record) = keyed_record(record).map_err(|error| error.within("worker"))?;
     let (name, worker) = worker_of(&key, &record)
         .ok_or_else(|| ConvertError::new("worker", "unexpected record kind"))?;
-    Ok(FoundWorker { name, worker, partitions, load_ppm })
+    Ok(FoundWorker { name, worker, partitions, load_ppm, units: read_units(units, "units")? })
 }
 
 /// Extracts the worker from a record returned by a range read or a watch. Returns `None` for other

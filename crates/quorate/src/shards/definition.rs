@@ -116,21 +116,27 @@ async fn has_lineage(client: &Client, set: &Name) -> Result<bool, Error> {
     Ok(replicas.is_some_and(|replicas| !replicas.shard_counts.is_empty()))
 }
 
-/// Like [`find`], but creates a missing set.
+/// Like [`find`], but creates a missing set. It has the needs in `options` from the start, so that no shard is assigned without them.
 pub(super) async fn create(
     client: &Client,
     wanted: &Definition,
     copy: &CopyOptions,
+    options: &ShardSetOptions,
 ) -> Result<Found, Error> {
+    let mut needs = ShardSetOptions::default();
+    needs.needs.clone_from(&options.needs);
+    needs.requires.clone_from(&options.requires);
+    needs.pool.clone_from(&options.pool);
+    needs.tenant.clone_from(&options.tenant);
+
     let mut has_warned = false;
     loop {
         if let Some(found) = find(client, wanted, copy).await? {
             return Ok(found);
         }
-        let options = ShardSetOptions::default();
         let creation = match wanted.is_named {
-            true => client.create_named_shard_set(&wanted.name, options),
-            false => client.create_shard_set(&wanted.name, wanted.count, options),
+            true => client.create_named_shard_set(&wanted.name, needs.clone()),
+            false => client.create_shard_set(&wanted.name, wanted.count, needs.clone()),
         };
         match creation.await {
             Ok(_) => {}
@@ -142,12 +148,12 @@ pub(super) async fn create(
                 }
                 tokio::time::sleep(RETRY_AFTER).await;
             }
-            Err(error) => return Err(error.into()),
+            Err(error) => return Err(refused(&wanted.name, error)),
         }
     }
 }
 
-/// Stores the options that `wanted` sets, and returns those that are on. It writes only a change, which needs more permissions.
+/// Stores the options that `wanted` sets, and returns the ownership options that are on. It writes only a change, which needs more permissions.
 pub(super) async fn configure(
     client: &Client,
     found: &Found,
@@ -160,17 +166,33 @@ pub(super) async fn configure(
     options.warm_up_ms = changed(wanted.warm_up_ms, stored.warm_up_ms);
     options.release_deadline_ms = changed(wanted.release_deadline_ms, stored.release_deadline_ms);
     options.standbys = wanted.standbys.or(stored.standbys).filter(|count| *count > 0);
-    if options == *stored {
+    if options == *stored && has_needs(stored, wanted) {
         return Ok(options);
     }
 
     let name = &found.set.name;
     match client.update_shard_set(name, wanted.clone()).await {
         Ok(_) => Ok(options),
-        Err(error) if error.reason() == Some(Reason::InvalidField) => {
-            Err(Error::Invalid(format!("shard set {name}: {}", error.message())))
+        Err(error) => Err(refused(name, error)),
+    }
+}
+
+/// Returns whether a set has all needs, required labels, pool and tenant that `wanted` mentions.
+fn has_needs(stored: &ShardSetOptions, wanted: &ShardSetOptions) -> bool {
+    let amount = |resource| stored.needs.get(resource).copied().unwrap_or(0);
+    let label = |key| stored.requires.get(key).map_or("", String::as_str);
+    wanted.needs.iter().all(|(resource, needed)| amount(resource) == *needed)
+        && wanted.requires.iter().all(|(key, value)| label(key) == value)
+        && (wanted.pool.is_none() || wanted.pool == stored.pool)
+        && (wanted.tenant.is_none() || wanted.tenant == stored.tenant)
+}
+
+fn refused(set: &Name, error: quorate_client::Error) -> Error {
+    match error.reason() {
+        Some(Reason::InvalidField) => {
+            Error::Invalid(format!("shard set {set}: {}", error.message()))
         }
-        Err(error) => Err(error.into()),
+        _ => error.into(),
     }
 }
 

@@ -4,7 +4,7 @@
 //! that was not handed off in time.
 
 use quorate_client::WorkerProfile;
-use quorate_core::{Name, ShardSetOptions};
+use quorate_core::{Name, ShardSetOptions, internal::lease::Units};
 
 use super::{
     ShardSet,
@@ -21,10 +21,19 @@ pub async fn find_set(set: &ShardSet) -> Result<Option<Definition>, Error> {
     Ok(found.map(|found| found.set))
 }
 
+/// Returns the worker's resources that consist of named units. Its profile has only their numbers.
+///
+/// # Errors
+/// Fails if an option has an invalid name.
+pub fn units_of(set: &ShardSet) -> Result<Units, Error> {
+    set.check_names()?;
+    Ok(set.copy.units.clone())
+}
+
 /// Creates and configures the set. Returns the worker that serves it at `address`, the set, and the options that are on.
 ///
 /// # Errors
-/// Fails like [`find_set`], if the address is invalid, or if the set was resized and this copy does not follow that.
+/// Fails like [`find_set`], if the address or an option is invalid, or if the set was resized and this copy does not follow that.
 pub async fn enroll(
     set: &ShardSet,
     address: &str,
@@ -32,8 +41,9 @@ pub async fn enroll(
 ) -> Result<((Name, WorkerProfile), Definition, ShardSetOptions), Error> {
     let ShardSet { name, client, copy, .. } = set;
     let wanted = define(name, set.count)?;
+    set.check_names()?;
     definition::worker(&wanted, address, copy)?;
-    let found = definition::create(client, &wanted, copy).await?;
+    let found = definition::create(client, &wanted, copy, &set.ownership).await?;
     if let Some(cause) = definition::why_unfit(&wanted, copy, &found.set) {
         return Err(Error::Invalid(cause));
     }

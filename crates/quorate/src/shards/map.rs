@@ -13,7 +13,11 @@ use quorate_core::{
     streams::view::{Endpoint, Route, RouteState},
 };
 
-use super::{ShardId, definition::Definition, table::Table};
+use super::{
+    Peer, ShardId,
+    definition::Definition,
+    table::{ListedOwner, Table},
+};
 use crate::{
     background::LogLimit,
     mirror::{Changed, LiveMirror},
@@ -87,11 +91,9 @@ impl Map {
             }
             let Some(route) = current else { continue };
 
-            let remote =
-                destination(route).filter(|owner| Some(&owner.worker) != self.own.as_ref());
-            let address = remote.map(|owner| owner.address.as_str().into());
+            let owner = self.owner(route);
             let parent = (route.served_by != route.partition).then(|| route.served_by.index());
-            self.table.list(&ShardId::of(&route.partition, route.is_named), address, parent);
+            self.table.list(&ShardId::of(&route.partition, route.is_named), owner, parent);
         }
 
         // Last, so that new shards already lead to their parents.
@@ -101,6 +103,16 @@ impl Map {
             self.definition = set;
             self.find_successor();
         }
+    }
+
+    fn owner(&self, route: &Route) -> Option<ListedOwner> {
+        let endpoint = destination(route)?;
+        let peer = Peer {
+            partition: route.served_by.clone(),
+            epoch: route.epoch?,
+            address: endpoint.address.as_str().into(),
+        };
+        Some(ListedOwner { peer, is_remote: Some(&endpoint.worker) != self.own.as_ref() })
     }
 
     fn find_successor(&self) {

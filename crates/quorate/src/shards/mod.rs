@@ -20,8 +20,10 @@ mod job;
 mod keys;
 pub(crate) mod map;
 pub(crate) mod metrics;
+mod needs;
 mod owner;
 mod pace;
+mod peer;
 mod periodic;
 pub(crate) mod refusal;
 pub(crate) mod router;
@@ -63,6 +65,7 @@ use self::{
 pub use self::{
     events::ShardEvent,
     keys::ShardId,
+    peer::Peer,
     router::{Route, Router},
     shard::{Shard, ShardGuard},
     standby::Standby,
@@ -111,6 +114,7 @@ impl Client {
             ownership: ShardSetOptions::default(),
             task: None,
             standbys: None,
+            invalid_name: None,
         }
     }
 }
@@ -131,6 +135,8 @@ pub struct ShardSet {
     ownership: ShardSetOptions,
     task: Option<job::Task>,
     standbys: Option<u32>,
+    /// Why the first invalid name in an option was refused.
+    invalid_name: Option<String>,
 }
 
 impl std::fmt::Debug for ShardSet {
@@ -238,8 +244,8 @@ impl ShardSet {
     /// machine proves that run dead. On an embedded node, it also waits for a quorum.
     ///
     /// # Errors
-    /// Fails with [`Error::Invalid`] if the set is of the other kind or has an unrelated count, or another live process
-    /// serves it at this address, or with [`Error::Call`].
+    /// Fails with [`Error::Invalid`] if the set is of the other kind or has an unrelated count, an option is invalid, or another
+    /// live process serves it at this address, or with [`Error::Call`].
     pub async fn serve_at(self, address: impl ToString) -> Result<Shards, Error> {
         self.start(address.to_string(), None).await
     }
@@ -311,6 +317,7 @@ impl ShardSet {
             lock: background.run_lock(&format!("shards-{}", self.name)),
             inbox: Inbox {
                 loads: Default::default(),
+                peers: Default::default(),
                 held_guards: router.table().held_guards.clone(),
                 remarks,
             },

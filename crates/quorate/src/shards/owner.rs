@@ -249,6 +249,8 @@ impl<'a> Term<'a> {
                 .map(Duration::from_millis),
             lock: owner.lock.clone(),
             loads: owner.inbox.loads.clone(),
+            peers: owner.inbox.peers.clone(),
+            units: owner.copy.units.clone(),
         };
         let (holder, hosting) = (
             Holder::new(ownership, options),

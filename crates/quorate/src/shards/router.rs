@@ -7,7 +7,7 @@ use quorate_core::{Name, PartitionId};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{Shard, ShardGuard, ShardId, definition::Definition, map::Map, table::Table};
+use super::{Peer, Shard, ShardGuard, ShardId, definition::Definition, map::Map, table::Table};
 use crate::{Client, Error, background::RETRY_AFTER};
 
 const NO_SET: &str = "the set was deleted, or has not been created";
@@ -127,6 +127,39 @@ impl Router {
         }
     }
 
+    /// Returns the owner of a key's shard, to send to it and to report whether that works. It may be this process. Waits
+    /// while the shard has no owner or is moving.
+    ///
+    /// ```no_run
+    /// # async fn send(address: &str, result: &str) -> std::io::Result<()> { Ok(()) }
+    /// # async fn example(client: quorate::Client, shard: quorate::Shard) -> Result<(), quorate::Error> {
+    /// let totals = client.shards("totals", 16).router().await?;
+    ///
+    /// let peer = totals.peer(shard.name()).await?;
+    /// match send(peer.address(), "17 events").await {
+    ///     Ok(()) => shard.report_up(&peer),
+    ///     Err(error) => shard.report_broken(&peer, error),
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// Fails like [`Router::route`].
+    pub async fn peer(&self, key: impl AsRef<[u8]>) -> Result<Peer, Error> {
+        let key = key.as_ref();
+        match self.try_peer(key) {
+            Some(peer) => Ok(peer),
+            None => self.wait_for(key, || self.0.table.peer(key)).await,
+        }
+    }
+
+    /// Like [`Router::peer`], but returns `None` instead of waiting.
+    #[must_use]
+    pub fn try_peer(&self, key: impl AsRef<[u8]>) -> Option<Peer> {
+        self.0.table.peer(key.as_ref())
+    }
+
     /// Waits until the map no longer routes `key` to `owner`, for at most `limit`. Returns whether it has
     /// changed. Call it when forwarding has failed, then route again in either case: an owner can
     /// recover without a change of the map.
@@ -146,10 +179,15 @@ impl Router {
     }
 
     async fn wait_for_route(&self, key: &[u8], held: &[Shard]) -> Result<Route, Error> {
+        self.wait_for(key, || self.0.table.route(key, held)).await
+    }
+
+    /// Waits until `find` finds the owner of a key in the table.
+    async fn wait_for<T>(&self, key: &[u8], find: impl Fn() -> Option<T>) -> Result<T, Error> {
         let began = Instant::now();
         tokio::select! {
             biased;
-            found = timeout(self.0.timeout, self.wait_for_owner(key, held)) => {
+            found = timeout(self.0.timeout, self.wait_for_owner(key, find)) => {
                 found.unwrap_or_else(|_| Err(self.no_owner(key, self.0.timeout, self.why_no_owner(key))))
             }
             cause = self.until_absent(key) => Err(Error::NoSuchShard {
@@ -164,12 +202,16 @@ impl Router {
         }
     }
 
-    async fn wait_for_owner(&self, key: &[u8], held: &[Shard]) -> Result<Route, Error> {
+    async fn wait_for_owner<T>(
+        &self,
+        key: &[u8],
+        find: impl Fn() -> Option<T>,
+    ) -> Result<T, Error> {
         let (table, began) = (&self.0.table, Instant::now());
         loop {
             let changed = table.changed();
-            if let Some(route) = table.route(key, held) {
-                return Ok(route);
+            if let Some(found) = find() {
+                return Ok(found);
             }
             if table.is_stopped() {
                 return Err(Error::Stopped);
@@ -236,7 +278,7 @@ impl Router {
             ShardId::Name(name) => format!("'{}/{}'", self.0.set, name.replace('\'', r"'\''")),
         };
         format!(
-            "its handoff is slow, no worker serves the set, or a policy such as the restart grace holds the shard; \
+            "its handoff is slow, no worker serves the set, it waits for resources, or a policy such as the restart grace holds it; \
              see `quorate partition explain {explain}`"
         )
     }

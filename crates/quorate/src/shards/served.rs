@@ -39,7 +39,7 @@ impl ServedSet {
     pub(crate) async fn has_others(&self, client: &Client) -> Result<bool, Error> {
         let present = self.table.present().borrow().clone();
         let set = present.as_ref().unwrap_or(&self.definition);
-        Ok(client.list_workers().local().await?.value.iter().any(
+        Ok(client.list_workers().without_loads().local().await?.value.iter().any(
             |FoundWorker { name, worker: it, .. }| {
                 *name != self.worker && it.value.session.is_some() && set.is_served_by(&it.value)
             },

@@ -93,6 +93,8 @@ impl<'a> Serving<'a> {
     /// Continues in the epoch of `first`, once the suspension ends. A save of the old epoch is paused for good, and is cancelled.
     pub(super) fn continue_as(&mut self, first: &Shard) {
         self.owner.table.withdraw(&self.shard);
+        // A state that was loaded with other units is only saved.
+        self.is_published &= first.all_units() == self.shard.all_units();
         self.shard = first.new_handle();
         self.save = None;
         self.periodic_saves = None;

@@ -15,10 +15,10 @@ use std::{
 use quorate_client::{
     Call, Client, Error, FoundRecord, IntoKey, IntoRange, IntoValue, OwnedPartition,
     TransactionBuilder,
-    internal::{Loads, fenced_transaction, get_direct, has_ended, owner_read_revision},
+    internal::{Loads, Peers, fenced_transaction, get_direct, has_ended, owner_read_revision},
     keys::transaction::Commit,
 };
-use quorate_core::Epoch;
+use quorate_core::{ConnectionObservation, Epoch, internal::lease::Units};
 use tokio::{
     sync::{mpsc, watch},
     task,
@@ -26,6 +26,7 @@ use tokio::{
 use tokio_util::task::{TaskTracker, task_tracker::TaskTrackerToken};
 
 use super::{
+    Peer,
     held_guards::{HeldGuards, Holder},
     keys::Keys,
     state::AnyState,
@@ -74,6 +75,7 @@ struct State {
 #[derive(Debug, Clone)]
 pub(super) struct Inbox {
     pub(super) loads: Loads,
+    pub(super) peers: Peers,
     pub(super) held_guards: Arc<HeldGuards>,
     /// Emptied without waiting for the cluster.
     pub(super) remarks: mpsc::UnboundedSender<(OwnedPartition, Remark)>,
@@ -247,6 +249,22 @@ impl Shard {
         self.0.state.partition.epoch()
     }
 
+    /// Returns the names of the shard's units of a resource, such as `["0"]` for `gpu`. They come from the set's
+    /// [pool](crate::ShardSet::pool) or from [this copy](crate::ShardSet::units), and do not change within an epoch. Use them only
+    /// while the shard [is owned](Shard::is_owned).
+    ///
+    /// It is empty if the shard does not need the resource, or the resource is only an amount.
+    #[must_use]
+    pub fn units(&self, resource: &str) -> &[String] {
+        self.partition().units(resource)
+    }
+
+    /// Returns the shard's [units](Shard::units) of all resources.
+    #[must_use]
+    pub fn all_units(&self) -> &Units {
+        self.partition().all_units()
+    }
+
     /// Returns whether this process still owns the shard. It turns false before another process is
     /// granted the shard, even if this one is paused or cut off. Once false, it stays false.
     ///
@@ -342,10 +360,32 @@ impl Shard {
         self.transaction().delete(keys).commit()
     }
 
-    /// Reports the shard's load to the balancer, from 0 (idle) to 1 (fully busy); other values are
-    /// clamped. The latest value is sent once a second. Without reports, all shards count as equal.
+    /// Reports the shard's load to the balancer, in any unit that the whole set uses, such as requests per second. It is
+    /// clamped to the range from 0 to 10¹³, and NaN is ignored. The latest value is sent once a second. Without reports, all
+    /// shards count as equal.
     pub fn report_load(&self, load: f64) {
         self.0.state.inbox.loads.set(&self.0.state.partition, load);
+    }
+
+    /// Reports that this copy has reached a peer. The cluster skips the report unless the two shards or their sets are
+    /// [connected](crate::store::RawClient::connect_shards).
+    ///
+    /// Call this or [`Shard::report_broken`] after every attempt. They do not wait: the latest outcome for each peer is sent
+    /// within a second, and the cluster writes only changes. See [`Router::peer`](crate::Router::peer) for an example.
+    pub fn report_up(&self, peer: &Peer) {
+        self.report_peer(peer, ConnectionObservation::Up);
+    }
+
+    /// Reports that this copy cannot reach a peer, which breaks the link between the two workers for all their shards. So do not
+    /// report an error with which the peer has responded.
+    pub fn report_broken(&self, peer: &Peer, error: impl Display) {
+        self.report_peer(peer, ConnectionObservation::Broken(error.to_string()));
+    }
+
+    fn report_peer(&self, peer: &Peer, seen: ConnectionObservation) {
+        if self.partition().may_act() {
+            self.0.state.inbox.peers.set(peer.partition(), peer.epoch().token(), seen);
+        }
     }
 
     /// Returns whether both handles are of the same shard and epoch.

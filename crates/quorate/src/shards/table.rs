@@ -19,8 +19,8 @@ use tokio::{
 };
 
 use super::{
-    Route, Shard, ShardGuard, ShardId, definition::Definition, held_guards::HeldGuards, keys::hash,
-    state::AnyState, traffic::Entrant,
+    Peer, Route, Shard, ShardGuard, ShardId, definition::Definition, held_guards::HeldGuards,
+    keys::hash, state::AnyState, traffic::Entrant,
 };
 
 /// Requests for different shards rarely share one of this many locks.
@@ -66,14 +66,28 @@ struct Slot {
     is_draining: bool,
     /// Why a shard that was granted to this process is not served yet.
     loading: Option<String>,
-    remote: Option<Arc<str>>,
+    /// The owner in the map, while it accepts requests.
+    owner: Option<ListedOwner>,
     /// The shard that still has its keys.
     parent: Option<u32>,
     /// Whether the map has the shard.
     is_listed: bool,
 }
 
+/// The owner of a shard, according to the map.
+#[derive(Debug)]
+pub(super) struct ListedOwner {
+    pub(super) peer: Peer,
+    /// Whether it is another copy than this one.
+    pub(super) is_remote: bool,
+}
+
 impl Slot {
+    fn remote(&self) -> Option<Route> {
+        let owner = self.owner.as_ref().filter(|owner| owner.is_remote)?;
+        Some(Route::Remote(owner.peer.address.clone()))
+    }
+
     fn is_empty(&self) -> bool {
         !self.is_listed && self.local.is_none() && self.loading.is_none()
     }
@@ -81,7 +95,7 @@ impl Slot {
     /// `hash` is that of the key, in a hashed set.
     fn route(&self, hash: Option<u32>, held: &[Shard]) -> Option<Route> {
         match &self.local {
-            Some(shard) if !shard.is_owned() => self.remote.clone().map(Route::Remote),
+            Some(shard) if !shard.is_owned() => self.remote(),
             Some(shard) if hash.is_some_and(|hash| !shard.keys().contains_hash(hash)) => None,
             Some(shard) if self.is_draining => {
                 if !held.iter().any(|held| held.is_handing_off() && held.is_guarded()) {
@@ -90,7 +104,7 @@ impl Slot {
                 shard.admit(self.state.clone(), Entrant::Awaited).map(Route::Local)
             }
             Some(shard) => self.admit(shard, held).map(Route::Local),
-            None => self.remote.clone().map(Route::Remote),
+            None => self.remote(),
         }
     }
 
@@ -168,6 +182,11 @@ impl Table {
         route.or_else(|| self.read(&parent?.into(), |slot| slot.route(Some(hash), held)))
     }
 
+    /// Returns the owner of a key's shard in the map, which may be this process.
+    pub(super) fn peer(&self, key: &[u8]) -> Option<Peer> {
+        self.read(&self.shard_of(key), |slot| Some(slot.owner.as_ref()?.peer.clone()))
+    }
+
     /// Returns the guard of a shard that this process serves, unless it pauses for a save.
     pub(super) fn guard(&self, id: &ShardId<'_>, held: &[Shard]) -> Option<ShardGuard> {
         self.read_served(id, |slot, shard| slot.admit(shard, held))
@@ -235,11 +254,11 @@ impl Table {
         });
     }
 
-    /// Records a shard of the map, with its remote owner and the shard that still has its keys.
-    pub(super) fn list(&self, id: &ShardId<'_>, remote: Option<Arc<str>>, parent: Option<u32>) {
+    /// Records a shard of the map, with its owner and the shard that still has its keys.
+    pub(super) fn list(&self, id: &ShardId<'_>, owner: Option<ListedOwner>, parent: Option<u32>) {
         self.change(id, |slot| {
-            slot.loading.take_if(|_| remote.is_some());
-            slot.remote = remote;
+            slot.loading.take_if(|_| owner.as_ref().is_some_and(|owner| owner.is_remote));
+            slot.owner = owner;
             slot.parent = parent;
             slot.is_listed = true;
         });
@@ -249,7 +268,7 @@ impl Table {
     pub(super) fn unlist(&self, id: &ShardId<'_>) {
         self.change(id, |slot| {
             slot.loading = None;
-            slot.remote = None;
+            slot.owner = None;
             slot.parent = None;
             slot.is_listed = false;
         });
@@ -319,11 +338,11 @@ impl Table {
         *self.problem.lock() = problem;
     }
 
-    /// Marks the table as no longer updated, and forgets the remote owners.
+    /// Marks the table as no longer updated, and forgets the owners in the map.
     pub(super) fn stop(&self) {
         self.is_stopped.store(true, Ordering::SeqCst);
         for stripe in &self.stripes {
-            stripe.write().values_mut().for_each(|slot| slot.remote = None);
+            stripe.write().values_mut().for_each(|slot| slot.owner = None);
         }
         self.changed.notify_waiters();
     }

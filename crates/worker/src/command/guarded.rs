@@ -11,6 +11,7 @@ use std::{
 
 use futures::FutureExt as _;
 use quorate_client::sessions::session::{BootClock, Clock as _};
+use quorate_core::internal::lease::command_variables;
 use rustix::{io::ioctl_fionread, process::Signal};
 use serde_json::Value;
 use tokio::{
@@ -81,8 +82,8 @@ impl GuardedCommand {
             ("QUORATE_EPOCH", partition.epoch().to_string()),
             ("QUORATE_FENCING_TOKEN", partition.epoch().token().to_string()),
         ];
-        environment
-            .extend(context.units.iter().map(|(name, value)| (name.as_str(), value.clone())));
+        let units = command_variables(&context.units);
+        environment.extend(units.iter().map(|(name, value)| (name.as_str(), value.clone())));
         if spec.is_streaming && std::env::var_os(UNBUFFERED).is_none() {
             environment.push((UNBUFFERED, "1".to_owned()));
         }

@@ -157,21 +157,14 @@ impl Directory {
         partitions.any(|it| it.state == PartitionState::Releasing)
     }
 
-    /// Returns the pool whose grant a partition needs before it runs, and its demand. The outer `None` means that this is not
-    /// known yet.
+    /// Returns a partition's pool and demand, if its network has `wait_for_grant`. The outer `None` means that this is not known
+    /// yet.
     pub(crate) fn requirement(&self, id: &PartitionId) -> Option<Option<(&Name, &Resources)>> {
         let view = self.networks.get(&id.network)?;
         let (waits, demand) =
             (view.options.as_ref()?.wait_for_grant, &view.partitions.get(&id.index())?.demand);
         let pool = view.network.as_ref()?.spec.policy.pool.as_ref();
         Some(pool.filter(|_| waits && !demand.is_empty()).map(|pool| (pool, demand)))
-    }
-
-    /// Returns whether the partition has this process.
-    pub(crate) fn is_placed(&self, name: &ProcessName, partition: &PartitionId) -> bool {
-        self.networks
-            .get(&name.network)
-            .is_some_and(|it| it.places.get(&name.process) == Some(&partition.index()))
     }
 
     /// Returns the processes that a process sends to, with the workers that own them.

@@ -1,32 +1,35 @@
-//! Connects [`Leases`] to the cluster, and lets the processes of a revoked grant use their grace period.
+//! Connects [`Leases`] to a cluster below feature level 13, which assigns a partition before its allocation is granted.
+//!
+//! Workers are upgraded before coordinators, and keep their partitions through the upgrade. This module and `leases` can go
+//! when level 12 is no longer served.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
 
-use futures::future::{join_all, select_all};
 use quorate_client::{
-    Client, Start, WatchEvent, WatchOptions,
-    internal::{GrantView, report_use, when_some},
+    Client, OwnedPartition, Start, WatchEvent, WatchOptions,
+    internal::{GrantView, any_status, confirmed_level, report_use, when_some},
 };
 use quorate_core::{
-    Name, PartitionId, Revision, SessionId,
-    internal::lease::{USES_MAX, Use},
+    Name, Revision, SessionId,
+    internal::{
+        lease::{USES_MAX, Use},
+        needs::WITH_NEEDS,
+    },
 };
 use tokio::{
-    sync::{mpsc, watch},
+    sync::mpsc,
     time::{Instant, sleep},
 };
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{leases::Leases, running::Running};
-use crate::{
-    command::STOP_GRACE,
-    denial::{Denials, is_denial},
-    flow::ProcessName,
-};
+use super::leases::Leases;
+use crate::denial::{Denials, is_denial};
 
+/// How often the cluster is asked for its feature level.
+const LEVEL_EVERY: Duration = Duration::from_secs(1);
 /// The pause before a watch or a report is repeated.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
 const EVENTS_MAX: usize = 64;
@@ -42,62 +45,68 @@ pub(super) struct Grants {
     report: Option<AbortOnDropHandle<()>>,
     /// What was last reported. The same report is repeated only after a pause.
     reported: Vec<Use>,
-    ending: BTreeMap<ProcessName, Ending>,
+    upgrade: Upgrade,
 }
 
 /// With the time of its arrival: a grace period does not wait for a busy worker.
 type PoolEvent = (Name, WatchEvent, Instant);
 
-/// A process whose grant was revoked.
-struct Ending {
-    partition: PartitionId,
-    kill_at: watch::Sender<Option<Instant>>,
-    task: AbortOnDropHandle<()>,
-}
-
-/// What has happened to the grants.
-pub(super) enum GrantNews {
-    /// Partitions may have to start or stop.
-    Changed,
-    /// At most a report is due.
-    Unchanged,
-    /// A process has stopped.
-    Ended(ProcessName),
+/// Whether the cluster has reached feature level 13.
+enum Upgrade {
+    Awaited(AbortOnDropHandle<Revision>),
+    /// Every assignment after this revision includes its grant.
+    Done(Revision),
 }
 
 impl Grants {
+    /// Must be called right after the registration, before which the client has confirmed its feature level.
     pub(super) fn new(client: Client, session: SessionId) -> Self {
-        let (leases, events) = (Leases::new(session), mpsc::channel(EVENTS_MAX));
-        let (watches, ending) = (BTreeMap::new(), BTreeMap::new());
+        let upgrade = match confirmed_level(&client) >= WITH_NEEDS {
+            true => Upgrade::Done(Revision(0)),
+            false => {
+                Upgrade::Awaited(AbortOnDropHandle::new(tokio::spawn(upgraded(client.clone()))))
+            }
+        };
         Self {
-            leases,
+            leases: Leases::new(session),
             client,
             session,
-            watches,
-            events,
+            watches: BTreeMap::new(),
+            events: mpsc::channel(EVENTS_MAX),
             report: None,
             reported: Vec::new(),
-            ending,
+            upgrade,
         }
     }
 
-    /// Waits for news. Cancel safe.
-    pub(super) async fn changed(&mut self) -> GrantNews {
-        let tasks: Vec<_> = self.ending.values_mut().map(|it| &mut it.task).collect();
-        let ended = async { when_some((!tasks.is_empty()).then(|| select_all(tasks))).await.1 };
+    /// Returns whether the cluster now assigns partitions together with their grants.
+    pub(super) fn is_superseded(&self) -> bool {
+        matches!(self.upgrade, Upgrade::Done(_))
+    }
+
+    /// Returns whether a partition was certainly assigned together with its grant.
+    pub(super) fn came_with(&self, partition: &OwnedPartition) -> bool {
+        matches!(self.upgrade, Upgrade::Done(revision) if partition.epoch().revision > revision)
+    }
+
+    /// Waits for news, and returns whether partitions may have to start or stop. Otherwise at most a report is due. Cancel safe.
+    pub(super) async fn changed(&mut self) -> bool {
+        let upgrade = match &mut self.upgrade {
+            Upgrade::Awaited(task) => Some(task),
+            Upgrade::Done(_) => None,
+        };
         tokio::select! {
             Some((pool, event, at)) = self.events.1.recv() => {
-                let is_news = self.watches.contains_key(&pool) && self.leases.take_in(&pool, event, at);
-                if is_news { GrantNews::Changed } else { GrantNews::Unchanged }
+                self.watches.contains_key(&pool) && self.leases.take_in(&pool, event, at)
             }
             _ = when_some(self.report.as_mut()) => {
                 self.report = None;
-                GrantNews::Unchanged
+                false
             }
-            at = ended => {
-                let name = self.ending.keys().nth(at).cloned().expect("the index is that of a task");
-                self.ending.remove(&name);
-                GrantNews::Ended(name)
+            revision = when_some(upgrade) => {
+                // The task ends early only with the runtime.
+                self.upgrade = Upgrade::Done(revision.unwrap_or(Revision(u64::MAX)));
+                true
             }
         }
     }
@@ -134,30 +143,15 @@ impl Grants {
             }
         })));
     }
+}
 
-    /// Stops a process. Its commands get SIGTERM now, and SIGKILL at `deadline`.
-    pub(super) fn end(&mut self, running: Running, deadline: Instant) {
-        let (name, partition, kill_at) =
-            (running.name.clone(), running.partition(), running.kill_at.clone());
-        kill_at.send_replace(Some(deadline));
-        let task = AbortOnDropHandle::new(tokio::spawn(running.end()));
-        self.ending.insert(name, Ending { partition, kill_at, task });
-    }
-
-    /// Returns whether a process of this partition is stopping.
-    pub(super) fn is_ending(&self, partition: &PartitionId) -> bool {
-        self.ending.values().any(|it| it.partition == *partition)
-    }
-
-    /// Cuts the grace of the processes that pass `test` to that of an ordinary stop, waits for them, and returns their names.
-    pub(super) async fn finish(&mut self, test: impl Fn(&ProcessName) -> bool) -> Vec<ProcessName> {
-        let names: Vec<_> = self.ending.keys().filter(|it| test(it)).cloned().collect();
-        let tasks = names.iter().filter_map(|it| self.ending.remove(it)).map(|it| {
-            it.kill_at.send_modify(|at| *at = (*at).min(Some(Instant::now() + STOP_GRACE)));
-            it.task
-        });
-        join_all(tasks).await;
-        names
+/// Waits until the cluster has feature level 13, and returns a revision at which it had it.
+async fn upgraded(client: Client) -> Revision {
+    loop {
+        match any_status(&client).await {
+            Ok(status) if status.value.level >= WITH_NEEDS => return status.revision(),
+            _ => sleep(LEVEL_EVERY).await,
+        }
     }
 }
 
@@ -185,28 +179,5 @@ async fn follow(client: Client, pool: Name, events: mpsc::Sender<PoolEvent>) {
             tracing::warn!(%error, %pool, "cannot follow the grants");
         }
         sleep(RETRY_AFTER).await;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use quorate_core::fixtures::{name, partition};
-
-    use super::*;
-    use crate::testing::{cancelling, unanswered_client};
-
-    #[tokio::test(start_paused = true)]
-    async fn a_stopping_process_survives_cancellation() {
-        let (client, _server) = unanswered_client();
-        let mut grants = Grants::new(client, SessionId::default());
-        let process = ProcessName { network: name("n"), process: name("p") };
-        let ending = Ending {
-            partition: partition("n/0"),
-            kill_at: watch::Sender::new(None),
-            task: AbortOnDropHandle::new(tokio::spawn(sleep(STOP_GRACE))),
-        };
-        grants.ending.insert(process.clone(), ending);
-        let news = cancelling("the stop", async || grants.changed().await).await;
-        assert!(matches!(news, GrantNews::Ended(it) if it == process));
     }
 }

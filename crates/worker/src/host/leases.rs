@@ -1,8 +1,7 @@
 //! The grants of this worker's partitions, and what it reports of their use. Pure.
 //!
-//! A partition that waits for its grant runs only on what the cluster has recorded as leased. The worker lowers that amount
-//! after the instances have stopped, and a revoked grant ends when it reports that it uses nothing. A report is repeated until
-//! the watch shows it.
+//! Below feature level 13, a partition with `wait_for_grant` runs only on what the cluster has recorded as leased. A revoked grant
+//! ends when the worker reports that it uses nothing. A report is repeated until the watch shows it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +11,7 @@ use quorate_client::{
 };
 use quorate_core::{
     AllocationId, Holder, Name, PartitionId, Resources, SessionId,
-    internal::lease::{Units, Use, covers, union},
+    internal::lease::{Units, Use, covers},
 };
 use tokio::time::Instant;
 
@@ -33,8 +32,6 @@ pub(super) struct Activity {
     pub(super) demand: Option<Resources>,
     /// Whether any of its processes runs, or is stopping.
     pub(super) is_running: bool,
-    /// Whether more runs than its demand accounts for.
-    pub(super) has_surplus: bool,
 }
 
 impl Leases {
@@ -114,14 +111,12 @@ impl Leases {
     /// Returns the reports that the cluster lacks. `activity` is `None` while a partition's definition is unknown.
     pub(super) fn reports(&self, activity: impl Fn(&PartitionId) -> Option<Activity>) -> Vec<Use> {
         let report = |(partition, (id, seen)): (_, &(AllocationId, Observed))| {
-            let (Activity { demand, is_running, has_surplus }, leased) =
-                (activity(partition)?, &seen.status.leased);
+            let Activity { demand, is_running } = activity(partition)?;
             let amount = match demand {
                 _ if seen.deadline.is_some() => (!is_running).then(Resources::default)?,
-                Some(demand) if has_surplus => {
-                    Some(union(&demand, leased)).filter(|it| it != leased)?
+                demand => {
+                    Some(demand.unwrap_or_default()).filter(|it| *it != seen.status.leased)?
                 }
-                demand => Some(demand.unwrap_or_default()).filter(|it| it != leased)?,
             };
             covers(&seen.allocation.amount, &amount).then(|| Use {
                 id: id.clone(),

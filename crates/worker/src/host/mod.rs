@@ -13,6 +13,7 @@ mod absences;
 mod callers;
 mod cpu_time;
 mod drain;
+mod endings;
 mod grants;
 mod incarnation;
 mod leases;
@@ -39,7 +40,7 @@ use quorate_client::{
 };
 use quorate_core::{
     Name, PartitionId, Resources,
-    internal::PROTOCOL_LABEL,
+    internal::{PROTOCOL_LABEL, lease::Units},
     registry::component::{COMPONENT_VALUE, component_label},
 };
 use quorate_tls::{Acceptor, TlsError};
@@ -76,6 +77,9 @@ pub struct WorkerOptions {
     pub address: Option<String>,
     /// The resources that the worker offers. Unlisted resources are unlimited.
     pub capacity: Resources,
+    /// The resources whose units have names, such as the machine's GPUs. Do not list them under `capacity`. Each partition is
+    /// assigned with the units that it needs.
+    pub units: Units,
     /// Labels that placement rules can select.
     pub labels: BTreeMap<String, String>,
     /// The worker's session (lease). Its TTL is how long after a failure other workers get the
@@ -109,6 +113,7 @@ impl WorkerOptions {
             listen,
             address: None,
             capacity: Resources::default(),
+            units: Units::new(),
             labels: BTreeMap::new(),
             session: SessionOptions::default(),
             limits: WorkerLimits::default(),
@@ -160,7 +165,8 @@ pub enum WorkerEvent {
         /// The name of the process.
         process: Name,
     },
-    /// A partition cannot start until its pool has granted the resources that it needs.
+    /// A partition cannot start until its pool has granted the resources that it needs. Only a cluster below feature level 13
+    /// assigns such a partition.
     WaitsForGrant {
         /// The waiting partition.
         partition: PartitionId,
@@ -267,7 +273,7 @@ impl Worker {
             () = &mut end => return Ok(()),
         }
 
-        let own = holders(&client, &name, &profile, &options.session);
+        let own = holders(&client, &name, &profile, &options);
         let mut holder = own(&client);
         loop {
             let advanced = tokio::select! {
@@ -320,15 +326,24 @@ fn holders<'a>(
     client: &Client,
     name: &'a Name,
     profile: &'a WorkerProfile,
-    session: &'a SessionOptions,
+    worker: &'a WorkerOptions,
 ) -> impl Fn(&Client) -> Holder + use<'a> {
     let lock = RunLock::acquire(client, None, &format!("worker-{name}"));
     // A drain has its own limits.
     let handoff_timeout = Duration::MAX;
-    let options =
-        HolderOptions { reports_loads: true, handoff_timeout, lock, ..HolderOptions::default() };
+    let units = worker.units.clone();
+    let options = HolderOptions {
+        reports_loads: true,
+        handoff_timeout,
+        lock,
+        units,
+        ..HolderOptions::default()
+    };
     move |it| {
-        Holder::new(it.own_partitions(name, profile.clone(), session.clone()), options.clone())
+        Holder::new(
+            it.own_partitions(name, profile.clone(), worker.session.clone()),
+            options.clone(),
+        )
     }
 }
 

@@ -81,7 +81,7 @@ impl Joining<'_> {
 
     /// Returns the names and addresses of the live workers that share a component with this one.
     async fn peers(&self, client: &Client) -> Result<Vec<(Name, String)>, WorkerError> {
-        let workers = match client.list_workers().await {
+        let workers = match client.list_workers().without_loads().await {
             Ok(workers) => workers.value,
             Err(error) if may_register_later(&error) => return Err(error.into()),
             Err(_) => Vec::new(),

@@ -14,10 +14,7 @@ use quorate_client::{Client, OwnedPartition};
 use quorate_core::{
     PartitionId, SessionId,
     internal::timing::QUICK_MS,
-    internal::{
-        Shard,
-        lease::{Units, command_variables},
-    },
+    internal::{Shard, lease::Units},
 };
 use tokio::{
     sync::watch,
@@ -32,7 +29,6 @@ use super::{
     undelivered::Undelivered,
 };
 use crate::{
-    command::STOP_GRACE,
     components::Component,
     control_groups::ControlGroups,
     directory::{Placement, Setup},
@@ -83,7 +79,7 @@ impl WorkerContext {
             tasks: TaskTracker::new(),
             session_ttl: self.session_ttl,
             groups: self.groups.clone(),
-            units: command_variables(units).into(),
+            units: Arc::new(units.clone()),
             secret_variables: self.secret_variables.clone(),
             kill_at,
             message_bytes_max: self.limits.emitted_bytes_max(),
@@ -209,8 +205,6 @@ pub(super) struct Running {
     started_at: Instant,
     /// Overrides when its commands are killed after a stop.
     pub(super) kill_at: watch::Sender<Option<Instant>>,
-    /// Until when the commands of instances that were removed may run.
-    surplus_until: Option<Instant>,
     /// The key of most queued messages, and the number of consecutive checks that found it.
     hot_key: Option<(Bytes, u32)>,
     partition: watch::Sender<OwnedPartition>,
@@ -265,7 +259,6 @@ impl Running {
             unreachable_since: None,
             started_at: Instant::now(),
             kill_at,
-            surplus_until: None,
             hot_key: None,
             partition,
             placement: watch::Sender::new(placement),
@@ -298,9 +291,6 @@ impl Running {
 
     /// Publishes the current partition, epoch and placement to the process's tasks.
     pub(super) fn update(&mut self, partition: &OwnedPartition, placement: Placement) {
-        if placement.instances < self.instances() {
-            self.surplus_until = Some(Instant::now());
-        }
         self.partition.send_if_modified(|known| {
             let differs = (known.id(), known.epoch()) != (partition.id(), partition.epoch());
             if differs {
@@ -311,19 +301,9 @@ impl Running {
         self.placement.send_if_modified(|known| std::mem::replace(known, placement) != *known);
     }
 
-    /// Returns whether instances that were removed, or their commands, may still run.
-    pub(super) fn has_surplus(&self) -> bool {
-        self.surplus_until.is_some()
-    }
-
-    /// Notes when the removed instances have ended, and the grace of their commands after that. Called every second.
-    pub(super) fn check_surplus(&mut self, interval: Duration) {
-        let (now, is_left) =
-            (Instant::now(), self.state.instances.load(Ordering::Relaxed) > self.instances());
-        self.surplus_until = self
-            .surplus_until
-            .map(|at| if is_left { now + interval } else { at })
-            .filter(|at| now < *at + interval + STOP_GRACE);
+    /// Returns whether the process can go on in this partition with the units that it has started with.
+    pub(super) fn has_units_of(&self, partition: &OwnedPartition) -> bool {
+        self.partition.borrow().all_units() == partition.all_units()
     }
 
     pub(super) fn partition(&self) -> PartitionId {

@@ -98,6 +98,7 @@ impl Handler {
             self.process.take().map_or_else(|| make(&self.maker, &self.context), Ok)?;
         let (mut output, is_batch) = (Output::new(state), self.maker.batch.is_some());
         output.epoch = self.context.partition.borrow().epoch();
+        output.units = Some(self.context.units.clone());
         let call = AssertUnwindSafe(async {
             if is_batch {
                 process.handle_batch(messages, &mut output).await

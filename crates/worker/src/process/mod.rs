@@ -21,6 +21,7 @@ use std::{fmt, future::Future, sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures::{FutureExt as _, future::BoxFuture};
 use quorate_client::OwnedPartition;
+use quorate_core::internal::lease::Units;
 use serde_json::Value;
 use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
@@ -236,8 +237,8 @@ pub(crate) struct ProcessContext {
     pub(crate) session_ttl: Duration,
     /// The control groups that limit commands, if configured.
     pub(crate) groups: Option<Arc<ControlGroups>>,
-    /// The environment variables that name the units of the partition's grant.
-    pub(crate) units: Arc<[(String, String)]>,
+    /// The named units of the partition.
+    pub(crate) units: Arc<Units>,
     /// The environment variables that commands do not inherit.
     pub(crate) secret_variables: Arc<[String]>,
     /// When commands that were asked to stop are killed, if the grant was revoked.

@@ -10,7 +10,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use quorate_core::Epoch;
+use quorate_core::{Epoch, internal::lease::Units};
 use serde::{Deserialize, Serialize};
 
 use super::{Failure, timers::TimerChanges};
@@ -28,6 +28,7 @@ pub struct Output {
     state: Option<Bytes>,
     changes: Changes,
     pub(super) epoch: Epoch,
+    pub(super) units: Option<Arc<Units>>,
 }
 
 /// The changes that a message makes to its key's state and timers.
@@ -124,6 +125,21 @@ impl Output {
     #[must_use]
     pub fn epoch(&self) -> Epoch {
         self.epoch
+    }
+
+    /// Returns the names of the partition's units of a resource, such as `["0"]` for `gpu`. All processes of a partition share
+    /// them, and they do not change while an instance lives. Empty if it has none, or the resource is only an amount.
+    #[must_use]
+    pub fn units(&self, resource: &str) -> &[String] {
+        let found = self.all_units().iter().find(|(name, _)| name.as_str() == resource);
+        found.map_or(&[], |(_, names)| names)
+    }
+
+    /// Returns the [units](Output::units) of all resources.
+    #[must_use]
+    pub fn all_units(&self) -> &Units {
+        static NONE: Units = Units::new();
+        self.units.as_deref().unwrap_or(&NONE)
     }
 
     /// Returns the value last saved for the message's key.

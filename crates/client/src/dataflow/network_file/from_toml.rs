@@ -10,7 +10,7 @@ use quorate_core::{
     dataflow::network::{COMPONENT_BYTES_MAX, PARALLELISM_MAX},
     internal::{
         ATTEMPTS_MAX, SCALE_TARGET_PPM_MAX, SHARDS_MAX, STATE_TTL_MS_MAX, TIMEOUT_MS_MAX,
-        policy::HOLD_MS_MAX, replicas::STANDBYS_MAX, validate_config,
+        lease::DEFAULT_TENANT, policy::HOLD_MS_MAX, replicas::STANDBYS_MAX, validate_config,
     },
 };
 
@@ -23,7 +23,7 @@ use crate::dataflow::definition::{
     OwnershipOptions, ProcessOptions, ShardCount, Spread,
 };
 
-/// The key that makes partitions wait for their pool grant.
+/// The key that makes partitions wait for their pool grant below feature level 13. From then on, all do.
 const WAIT_FOR_GRANT: &str = "wait_for_grant";
 /// The key of the autoscaling target load.
 const SCALE_TARGET: &str = "scale_target_ppm";
@@ -144,13 +144,14 @@ fn policy(field: &Field<'_, '_>, processes: usize) -> Result<PartitionPolicy, In
         policy.shares = shares(&list, policy.partitions as usize, processes)?;
     }
     let (pool, tenant) = (field.optional("pool")?, field.optional("tenant")?);
-    match (&pool, &tenant) {
-        (Some(pool), None) => return Err(pool.invalid("must be given with tenant".to_owned())),
-        (None, Some(tenant)) => return Err(tenant.invalid("must be given with pool".to_owned())),
-        _ => {}
+    if let (None, Some(tenant)) = (&pool, &tenant) {
+        return Err(tenant.invalid("must be given with pool".to_owned()));
     }
     policy.pool = pool.map(|pool| pool.name()).transpose()?;
     policy.tenant = tenant.map(|tenant| tenant.name()).transpose()?;
+    if policy.pool.is_some() && policy.tenant.is_none() {
+        policy.tenant = Some(Name::new(DEFAULT_TENANT).expect("the constant is a valid name"));
+    }
     Ok(policy)
 }
 

@@ -33,7 +33,7 @@ impl DetachedHolder {
 
     /// Applies an event of the worker's change stream.
     pub fn observe(&mut self, event: WatchEvent, now: Instant) {
-        self.holdings.apply(event).into_iter().for_each(|it| self.lifecycle.apply(it, now));
+        self.holdings.apply(event, now).into_iter().for_each(|it| self.lifecycle.apply(it, now));
     }
 
     /// Stops after an announcement. It waits this long for the cluster to request the releases.

@@ -20,9 +20,10 @@ pub enum OwnershipEvent {
     /// start the new ones. The others keep running, under this epoch. Also sent when a release
     /// request is withdrawn.
     Changed(OwnedPartition),
-    /// The partition is moving to another worker, or was removed. Finish the work in flight, stop its processes,
-    /// then call [`Ownership::release`](super::Ownership::release). The processes may act until
-    /// then. Sent again if a moving partition is removed.
+    /// The partition is moving to another worker, was removed, or loses its resources. Finish the work in flight, stop
+    /// its processes, then call [`Ownership::release`](super::Ownership::release). The processes may act until
+    /// then. Sent again if a moving partition is removed or loses its resources. In that last case, the worker is evicted unless
+    /// it releases the partition within the pool's grace period.
     ReleaseRequested(OwnedPartition),
     /// The partition was deleted, and its epoch has ended. Its processes may already run elsewhere: stop
     /// them immediately, then call [`Ownership::release`](super::Ownership::release).

@@ -12,7 +12,10 @@ use std::{sync::Arc, time::Duration};
 use futures::{FutureExt as _, future::BoxFuture};
 use quorate_core::{
     Name,
-    internal::status::{Abilities, Report},
+    internal::{
+        lease::Units,
+        status::{Abilities, Report},
+    },
 };
 use quorate_platform::log;
 use quorate_proto::Reason;
@@ -32,6 +35,7 @@ use super::{
 use crate::{
     call::{Call, log_limit::LogLimit},
     client::Client,
+    connections::peers::Peers,
     error::Error,
     internal::when_some,
     sessions::session::Session,
@@ -76,6 +80,10 @@ pub struct HolderOptions {
     pub lock: Option<Arc<RunLock>>,
     /// Where it puts the loads of its partitions.
     pub loads: Loads,
+    /// Where it puts what it observes of the shards that it sends to.
+    pub peers: Peers,
+    /// Its resources that consist of named units.
+    pub units: Units,
 }
 
 impl Default for HolderOptions {
@@ -93,6 +101,8 @@ impl Default for HolderOptions {
             stop_warm_up: None,
             lock: None,
             loads: Loads::default(),
+            peers: Peers::default(),
+            units: Units::new(),
         }
     }
 }
@@ -123,7 +133,8 @@ impl Holder {
     /// Takes an ownership loop that has not started.
     #[must_use]
     pub fn new(ownership: Ownership, options: HolderOptions) -> Self {
-        let mut ownership = with_run_lock(ownership, options.lock.clone());
+        let mut ownership =
+            with_run_lock(ownership, options.lock.clone()).with_units(options.units.clone());
         ownership.registration.abilities =
             Abilities::new(options.reports_loads, options.keeps_standbys);
         ownership.registration.abilities.keeps_state = options.keeps_state;
@@ -327,7 +338,7 @@ impl Holder {
         match &event {
             OwnershipEvent::Registered(id) => {
                 log::info!(worker = %self.worker(), session = %id, "the worker is registered");
-                let outbox = Outbox::new(self.client().clone(), *id, self.options.loads.clone());
+                let outbox = Outbox::new(self.client().clone(), *id, &self.options);
                 let inquiry = Inquiry::new(self.client().clone(), self.worker().clone(), *id);
                 let session = self.ownership.session().cloned();
                 self.registered = session.map(|session| Registered { session, outbox, inquiry });

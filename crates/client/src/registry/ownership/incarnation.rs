@@ -6,6 +6,7 @@ use futures::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::Futures
 use quorate_core::{Filter, Kind, Name, PartitionId, store::mutation::InternalMutation};
 use quorate_platform::log;
 use quorate_proto::convert::{Start, WatchEvent};
+use tokio::time::Instant;
 
 use super::{
     OwnedPartition, OwnershipEvent, holdings::Holdings, is_in_doubt, registration::RETRY_AFTER,
@@ -67,7 +68,7 @@ impl Incarnation {
         warms_up: bool,
         has_replicas: bool,
     ) -> Self {
-        let watch = watch(&client, &worker, has_replicas);
+        let watch = watch(&client, &worker, kinds(has_replicas));
         let mut holdings = Holdings::new(worker.clone(), session.lease().clone());
         holdings.warms_up = warms_up;
 
@@ -142,6 +143,8 @@ impl Incarnation {
                 never = when_some(self.witness.as_mut()) => match never {},
                 event = self.watch.next() => match event {
                     Ok(event) => self.apply(event),
+                    // A coordinator of 0.6.0 does not know holdings. A watch for all kinds gets them once the cluster is upgraded.
+                    Err(error) if error.field().starts_with("filter.kinds") => self.watch_again(Vec::new()),
                     Err(error) => {
                         self.restart_watch();
                         return Err(error);
@@ -175,11 +178,15 @@ impl Incarnation {
         {
             self.suspension = Some(Suspension::CaughtUp);
         }
-        self.events.extend(self.holdings.apply(event));
+        self.events.extend(self.holdings.apply(event, Instant::now()));
     }
 
     fn restart_watch(&mut self) {
-        self.watch = watch(&self.client, &self.worker, self.has_replicas);
+        self.watch_again(kinds(self.has_replicas));
+    }
+
+    fn watch_again(&mut self, kinds: Vec<Kind>) {
+        self.watch = watch(&self.client, &self.worker, kinds);
         self.holdings.reset_snapshot();
     }
 
@@ -247,9 +254,14 @@ pub(super) async fn close(session: &Session) {
     }
 }
 
-fn watch(client: &Client, worker: &Name, has_replicas: bool) -> Watch {
-    let kinds =
-        [Kind::Partition].into_iter().chain(has_replicas.then_some(Kind::Replicas)).collect();
+fn kinds(has_replicas: bool) -> Vec<Kind> {
+    [Kind::Partition, Kind::Holding]
+        .into_iter()
+        .chain(has_replicas.then_some(Kind::Replicas))
+        .collect()
+}
+
+fn watch(client: &Client, worker: &Name, kinds: Vec<Kind>) -> Watch {
     let filter = Filter { kinds, worker: Some(worker.clone()), ..Filter::default() };
     let start = Start::Snapshot;
     client.watch(WatchOptions { start, filter, resync: true, ..WatchOptions::default() })

@@ -101,8 +101,8 @@ use std::{fmt, time::Duration};
 
 use futures::future::BoxFuture;
 use quorate_core::{
-    Epoch, Name, PartitionId, internal::LABEL_BYTES_MAX, internal::policy::WARM_UP_LABEL,
-    internal::status::Abilities,
+    Epoch, Name, PartitionId, internal::LABEL_BYTES_MAX, internal::lease::Units,
+    internal::policy::WARM_UP_LABEL, internal::status::Abilities,
 };
 use quorate_proto::Reason;
 use tokio::time::{Instant, sleep_until};
@@ -146,6 +146,7 @@ impl Client {
             predecessor: None,
             worker,
             profile,
+            units: Units::new(),
             options,
             lock: None,
             abilities: Abilities::default(),
@@ -181,7 +182,7 @@ impl Client {
 
 /// Returns whether an idempotent call should be retried. Such an error can be immediate, so the
 /// caller must pace its retries. A response from another cluster is permanent.
-fn is_in_doubt(error: &Error) -> bool {
+pub(crate) fn is_in_doubt(error: &Error) -> bool {
     (error.is_retryable() || error.kind() == ErrorKind::OutcomeUnknown)
         && error.reason() != Some(Reason::WrongCluster)
 }
@@ -209,6 +210,14 @@ impl Ownership {
     pub fn with_warm_up(mut self) -> Self {
         let (name, value) = WARM_UP_LABEL;
         self.registration.profile.labels.insert(name.to_owned(), value.to_owned());
+        self
+    }
+
+    /// Declares the worker's resources that consist of named units, such as its GPUs. A partition that needs some is
+    /// [assigned with them](OwnedPartition::units). Call it before the first [`Ownership::next`].
+    #[must_use]
+    pub fn with_units(mut self, units: Units) -> Self {
+        self.registration.units = units;
         self
     }
 

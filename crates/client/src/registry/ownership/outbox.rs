@@ -1,4 +1,4 @@
-//! Sends what a holder reports under one session: facts about partitions until they are stored, and loads once a second.
+//! Sends what a holder reports under one session: facts about partitions until they are stored, and loads and peers once a second.
 //!
 //! Invariant: one batch of facts is in flight at a time, so they are applied in order. Without news, nothing is sent.
 
@@ -11,7 +11,7 @@ use std::{
 use futures::{FutureExt as _, future::BoxFuture};
 use parking_lot::Mutex;
 use quorate_core::{
-    LoadId, PartitionId, SessionId,
+    Load, LoadId, PartitionId, SessionId,
     internal::status::{REPORTS_MAX, Report},
 };
 use quorate_platform::log;
@@ -22,8 +22,8 @@ use tokio::{
 };
 
 use super::{
-    OwnedPartition, calls::ReportPartitions, is_in_doubt, partition::has_ended,
-    registration::RETRY_AFTER,
+    OwnedPartition, calls::ReportPartitions, holder::HolderOptions, is_in_doubt,
+    partition::has_ended, registration::RETRY_AFTER,
 };
 use crate::{
     call::{Call, log_limit::LogLimit},
@@ -44,11 +44,12 @@ pub struct Loads {
 }
 
 impl Loads {
-    /// Sets a partition's load, from 0 to 1. Other values are clamped, and NaN is ignored.
-    #[expect(clippy::cast_possible_truncation, reason = "the load is between 0 and 1")]
+    /// Sets a partition's load. It is clamped to the range from 0 to [`Load::NUMBER_MAX`], and NaN is ignored.
     pub fn set(&self, partition: &OwnedPartition, load: f64) {
-        if !load.is_nan() && partition.may_act() {
-            let latest = (partition.clone(), (load.clamp(0.0, 1.0) * 1e6) as u64);
+        if let Ok(load) = Load::from_number(load.clamp(0.0, Load::NUMBER_MAX))
+            && partition.may_act()
+        {
+            let latest = (partition.clone(), load.load_ppm);
             self.latest.lock().insert(partition.id().clone(), latest);
             self.is_set.notify_one();
         }
@@ -84,13 +85,16 @@ pub(super) struct Outbox {
     queue: VecDeque<Fact>,
     /// Ends with the batch, if the cluster does not take it.
     sending: Option<BoxFuture<'static, Vec<Fact>>>,
-    loads: BoxFuture<'static, ()>,
+    /// Sends loads and peers.
+    observations: BoxFuture<'static, ()>,
 }
 
 impl Outbox {
-    pub(super) fn new(client: Client, session: SessionId, loads: Loads) -> Self {
-        let loads = loads.send(client.clone(), session).boxed();
-        Self { client, session, queue: VecDeque::new(), sending: None, loads }
+    pub(super) fn new(client: Client, session: SessionId, options: &HolderOptions) -> Self {
+        let loads = options.loads.clone().send(client.clone(), session);
+        let peers = options.peers.clone().send(client.clone(), session);
+        let observations = futures::future::join(loads, peers).map(drop).boxed();
+        Self { client, session, queue: VecDeque::new(), sending: None, observations }
     }
 
     pub(super) fn push(&mut self, fact: Fact) {
@@ -128,7 +132,7 @@ impl Outbox {
                 self.sending = None;
                 refused
             }
-            () = &mut self.loads => unreachable!("loads are sent for ever"),
+            () = &mut self.observations => unreachable!("observations are sent for ever"),
         }
     }
 }

@@ -6,8 +6,10 @@
 
 use std::sync::Arc;
 
-use quorate_core::{Epoch, Partition, PartitionId, PlacedProcess, Revision};
-use tokio::sync::watch;
+use quorate_core::{
+    Epoch, Partition, PartitionId, PlacedProcess, Revision, internal::lease::Units,
+};
+use tokio::{sync::watch, time::Instant};
 
 use super::FencedWrites;
 use crate::{Client, TransactionBuilder, sessions::session::Lease};
@@ -23,6 +25,15 @@ pub struct OwnedPartition {
     pub(super) counts: Arc<[u32]>,
     /// Whether it was removed in this epoch. That stays true if its name returns.
     pub(super) is_removed: bool,
+    pub(super) units: Arc<Units>,
+    /// The end of the grace period, if its resources are revoked.
+    pub(super) release_by: Option<Instant>,
+}
+
+/// Returns the end of the grace period, if a partition's resources are revoked. Nothing cancels or postpones that request.
+#[must_use]
+pub fn release_by(partition: &OwnedPartition) -> Option<Instant> {
+    partition.release_by
 }
 
 /// Returns whether a partition was removed, so that nothing can cancel the request to release it.
@@ -56,7 +67,16 @@ impl OwnedPartition {
     ) -> Self {
         let permit =
             Arc::new(Permit { lease, revoked: watch::Sender::new(false), writes: Arc::default() });
-        Self { id, epoch, record, permit, counts: Arc::default(), is_removed: false }
+        Self {
+            id,
+            epoch,
+            record,
+            permit,
+            counts: Arc::default(),
+            is_removed: false,
+            units: Arc::default(),
+            release_by: None,
+        }
     }
 
     /// Returns a handle for the same epoch with an updated record.
@@ -102,6 +122,20 @@ impl OwnedPartition {
     #[must_use]
     pub fn processes(&self) -> &[PlacedProcess] {
         &self.record.processes
+    }
+
+    /// Returns the names of the partition's units of a resource, such as `["0"]` for `gpu`. They come from its pool or from this
+    /// worker, and do not change within an epoch. Empty if it has none, or the resource has no named units.
+    #[must_use]
+    pub fn units(&self, resource: &str) -> &[String] {
+        let found = self.units.iter().find(|(name, _)| name.as_str() == resource);
+        found.map_or(&[], |(_, names)| names)
+    }
+
+    /// Returns the [units](OwnedPartition::units) of all resources.
+    #[must_use]
+    pub fn all_units(&self) -> &Units {
+        &self.units
     }
 
     /// Returns whether the partition's processes may act. Check it before every side effect. It

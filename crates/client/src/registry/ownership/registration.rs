@@ -5,7 +5,9 @@ use std::{sync::Arc, time::Duration};
 use futures::{FutureExt as _, future::BoxFuture};
 use quorate_core::{
     Name,
-    internal::{policy::WARM_UP_LABEL, shard_set::RESIZABLE_LABEL, status::Abilities},
+    internal::{
+        lease::Units, policy::WARM_UP_LABEL, shard_set::RESIZABLE_LABEL, status::Abilities,
+    },
 };
 use quorate_platform::log;
 use quorate_proto::Reason;
@@ -30,6 +32,7 @@ pub(super) struct Registration {
     pub(super) client: Client,
     pub(super) worker: Name,
     pub(super) profile: WorkerProfile,
+    pub(super) units: Units,
     pub(super) options: SessionOptions,
     pub(super) lock: Option<Arc<RunLock>>,
     pub(super) abilities: Abilities,
@@ -56,7 +59,8 @@ impl Registration {
         pause: Duration,
         name_wait_timeout: Duration,
     ) -> BoxFuture<'static, Result<bool, Error>> {
-        let Self { client, worker, profile, lock, mut abilities, predecessor, .. } = self.clone();
+        let Self { client, worker, profile, units, lock, mut abilities, predecessor, .. } =
+            self.clone();
         let session = session.clone();
         let register = async move {
             sleep(pause).await;
@@ -91,7 +95,10 @@ impl Registration {
                         return Err(error);
                     }
                     // Idempotent for the same session.
-                    client.register_worker(&worker, &session, profile.clone()).await
+                    client
+                        .register_worker(&worker, &session, profile.clone())
+                        .units(units.clone())
+                        .await
                 };
                 let registered = registered.await;
                 let Err(error) = registered else { return Ok(has_replicas) };

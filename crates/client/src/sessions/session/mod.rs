@@ -21,7 +21,7 @@ mod waiting;
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicU8, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -60,8 +60,8 @@ pub(crate) struct Link {
     pub(crate) pool: EndpointPool,
     pub(crate) watermark: Watermark,
     pub(crate) embedding: Embedding,
-    /// Whether the cluster is known to be new enough: see [`crate::cluster::level`].
-    pub(crate) is_level_confirmed: AtomicBool,
+    /// The feature level that the cluster is known to have reached, or 0: see [`crate::cluster::level`].
+    pub(crate) confirmed_level: AtomicU8,
     /// Shared by all watches, which fail together.
     pub(crate) watch_log: Mutex<LogLimit>,
 }

@@ -1,38 +1,73 @@
-//! Runs partitions only while their pools grant what they need.
+//! Runs partitions only while they have their resources.
+//!
+//! A partition is assigned together with them, and its revocation is a request to release it. Only what was assigned below feature
+//! level 13 may have to wait here: see [`Grants`](crate::host::grants::Grants).
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_client::OwnedPartition;
-use quorate_core::{Name, PartitionId};
+use quorate_client::{
+    OwnedPartition,
+    internal::{Holder, release_by},
+};
+use quorate_core::{Name, PartitionId, Resources, internal::lease::Units};
 use tokio::time::Instant;
 
-use super::Incarnation;
+use super::{Incarnation, Owned};
 use crate::{
     flow::ProcessName,
-    host::{WorkerEvent, grants::GrantNews, leases::Activity},
+    host::{WorkerEvent, leases::Activity},
 };
 
 impl Incarnation {
-    pub(super) async fn on_grant_news(
+    /// Stops the processes of a revoked partition without a drain, so that they have the whole grace period for saving.
+    pub(super) async fn give_up(
         &mut self,
-        news: GrantNews,
+        partition: OwnedPartition,
+        holder: &mut Holder,
         emit: &mut (impl FnMut(WorkerEvent) + Send),
     ) {
-        match news {
-            GrantNews::Unchanged => return self.sync_grants(),
-            GrantNews::Ended(name) => self.stopped(vec![name], emit),
-            GrantNews::Changed => {}
+        let id = partition.id().clone();
+        self.owned.insert(id.clone(), Owned { partition, is_loading: false, move_task: None });
+        self.sync(&id.network, emit).await;
+        self.release_revoked(&id.network, holder, emit).await;
+    }
+
+    /// Releases the revoked partitions of a network whose processes have stopped.
+    pub(super) async fn release_revoked(
+        &mut self,
+        network: &Name,
+        holder: &mut Holder,
+        emit: &mut (impl FnMut(WorkerEvent) + Send),
+    ) {
+        let mut stopped = Vec::new();
+        for (id, Owned { partition, .. }) in &self.owned {
+            if id.network == *network && release_by(partition).is_some() && !self.endings.has(id) {
+                stopped.push((id.clone(), partition.epoch()));
+            }
         }
-        for network in self.owned.keys().map(|it| it.network.clone()).collect::<BTreeSet<_>>() {
-            self.sync(&network, emit).await;
+        for (id, _) in &stopped {
+            self.owned.remove(id);
+        }
+
+        self.sync(network, emit).await;
+        for (id, epoch) in stopped {
+            holder.lifecycle.stopped(&id, epoch, Instant::now());
         }
     }
 
     /// Returns whether a partition may start processes and instances.
-    pub(super) fn is_granted(&self, id: &PartitionId) -> bool {
-        let requirement = self.directory.requirement(id).flatten();
-        !self.grants.is_ending(id)
-            && requirement.is_none_or(|(_, demand)| self.grants.leases.allows(id, demand))
+    pub(super) fn is_granted(&self, partition: &OwnedPartition) -> bool {
+        let id = partition.id();
+        let awaited = self.awaited_grant(id).flatten();
+        release_by(partition).is_none()
+            && !self.endings.has(id)
+            && awaited.is_none_or(|(_, demand)| self.grants.leases.allows(id, demand))
+    }
+
+    pub(super) fn units(&self, partition: &OwnedPartition) -> Units {
+        let mut units = self.grants.leases.units(partition.id());
+        units.extend(partition.all_units().clone());
+        units
     }
 
     /// Starts the grace period of the processes whose grant is revoked, and ends that of those that are no longer `wanted`.
@@ -43,41 +78,61 @@ impl Incarnation {
         emit: &mut (impl FnMut(WorkerEvent) + Send),
     ) {
         let of_network = self.running.values().filter(|it| it.name.network == *network);
-        let revoked = of_network.filter_map(|it| {
-            let id = it.partition();
-            let pool = self.directory.requirement(&id).flatten().map(|(pool, _)| pool);
-            Some((it.name.clone(), self.grants.leases.deadline(&id, pool, Instant::now())?))
-        });
+        let revoked = of_network
+            .filter_map(|it| Some((it.name.clone(), self.end_of_grace(&it.partition())?)));
         for (name, deadline) in revoked.collect::<Vec<_>>() {
             let Some(running) = self.running.remove(&name) else { continue };
             self.surroundings.flow.with(|flow| flow.stop(running.id));
-            self.grants.end(running, deadline);
+            self.endings.begin(running, deadline);
         }
         let ended =
-            self.grants.finish(|it| it.network == *network && !wanted.contains_key(it)).await;
+            self.endings.finish(|it| it.network == *network && !wanted.contains_key(it)).await;
         self.stopped(ended, emit);
     }
 
-    /// Watches the pools that the partitions need, and reports what they use.
+    /// Starts and stops partitions after a change of the grants that this worker waits for.
+    pub(super) async fn on_grant_change(&mut self, emit: &mut (impl FnMut(WorkerEvent) + Send)) {
+        for network in self.owned.keys().map(|it| it.network.clone()).collect::<BTreeSet<_>>() {
+            self.sync(&network, emit).await;
+        }
+    }
+
+    /// Releases the partitions that still wait here after the feature level was raised. They return together with their grants.
+    pub(super) fn return_waiting(&self, holder: &mut Holder) {
+        if !self.grants.is_superseded() {
+            return;
+        }
+        for owned in self.waiting.iter().filter_map(|id| self.owned.get(id)) {
+            holder.lifecycle.reload(owned.partition.id(), owned.partition.epoch(), Instant::now());
+        }
+    }
+
+    /// Watches the pools that partitions wait for, and reports what they use.
     pub(super) fn sync_grants(&mut self) {
-        let requirements = self.owned.keys().filter_map(|id| self.directory.requirement(id)?);
-        self.grants.watch(requirements.map(|(pool, _)| pool.clone()).collect());
+        let awaited = self.owned.keys().filter_map(|id| self.awaited_grant(id)?);
+        self.grants.watch(awaited.map(|(pool, _)| pool.clone()).collect());
         let uses = self.grants.leases.reports(|id| {
-            let demand = self.directory.requirement(id)?.map(|(_, demand)| demand.clone());
-            let running = || {
-                self.running
-                    .values()
-                    .filter(|it| it.name.network == id.network && it.partition() == *id)
-            };
-            let is_ending = self.grants.is_ending(id);
-            let has_surplus = is_ending
-                || running().any(|it| it.has_surplus() || !self.directory.is_placed(&it.name, id));
-            Some(Activity {
-                demand,
-                is_running: is_ending || running().next().is_some(),
-                has_surplus,
-            })
+            let demand = self.awaited_grant(id)?.map(|(_, demand)| demand.clone());
+            let is_running =
+                self.endings.has(id) || self.running.values().any(|it| it.partition() == *id);
+            Some(Activity { demand, is_running })
         });
         self.grants.report(uses);
+    }
+
+    /// Returns by when a partition's processes must have stopped, if they must.
+    fn end_of_grace(&self, id: &PartitionId) -> Option<Instant> {
+        let revoked = self.owned.get(id).and_then(|owned| release_by(&owned.partition));
+        let pool = self.awaited_grant(id).flatten().map(|(pool, _)| pool);
+        revoked.or_else(|| self.grants.leases.deadline(id, pool, Instant::now()))
+    }
+
+    /// Returns the pool whose grant this worker must see before it runs a partition, and its demand. The outer `None` means that
+    /// this is not known yet.
+    fn awaited_grant(&self, id: &PartitionId) -> Option<Option<(&Name, &Resources)>> {
+        match self.owned.get(id) {
+            Some(owned) if self.grants.came_with(&owned.partition) => Some(None),
+            _ => self.directory.requirement(id),
+        }
     }
 }

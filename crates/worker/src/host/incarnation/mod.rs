@@ -13,7 +13,10 @@ use std::{
 };
 
 use futures::future::join_all;
-use quorate_client::{Client, Error, OwnedPartition, Reason, WatchEvent, internal::Holder};
+use quorate_client::{
+    Client, Error, OwnedPartition, Reason, WatchEvent,
+    internal::{Holder, release_by},
+};
 use quorate_core::{ClusterId, Epoch, Name, PartitionId, SessionId, internal::replaced_by};
 use quorate_tls::Acceptor;
 use tokio::{
@@ -25,6 +28,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{
     WorkerEvent, WorkerLimits, WorkerOptions,
+    endings::Endings,
     grants::Grants,
     loads::Loads,
     peers::Peers,
@@ -79,6 +83,7 @@ pub(super) struct Incarnation {
     /// Partitions that wait for a grant from their pool.
     waiting: BTreeSet<PartitionId>,
     grants: Grants,
+    endings: Endings,
     suspensions: Suspensions,
     peers: Peers,
     reports: Reports,
@@ -158,6 +163,7 @@ impl Incarnation {
             waiting: BTreeSet::new(),
             peers: Peers::new(flow, identity),
             grants: Grants::new(client, session),
+            endings: Endings::default(),
             watches: BTreeMap::new(),
             watched: mpsc::channel(EVENTS_MAX),
             drained: mpsc::channel(EVENTS_MAX),
@@ -213,13 +219,22 @@ impl Incarnation {
                 },
                 Some((feed, event)) = self.watched.1.recv() => self.on_watch_event(&feed, event, emit).await,
                 (network, has_ended) = self.suspensions.changed() => self.on_suspension_change(&network, has_ended, emit).await,
-                news = self.grants.changed() => self.on_grant_news(news, emit).await,
+                has_changed = self.grants.changed() => match has_changed {
+                    true => self.on_grant_change(emit).await,
+                    false => self.sync_grants(),
+                },
+                name = self.endings.next() => {
+                    let network = name.network.clone();
+                    self.stopped(vec![name], emit);
+                    self.release_revoked(&network, holder, emit).await;
+                }
                 Some(drained) = self.drained.1.recv() => self.release(drained, holder, emit).await,
                 () = self.peers.changed() => self.reports.send(&self.peers),
                 has_new_links = self.reports.changed() => self.on_link_news(has_new_links),
                 _ = loads.tick() => self.loads.report(&mut self.running),
                 _ = checks.tick() => {
                     self.report_failed(holder);
+                    self.return_waiting(holder);
                     self.check(emit).await;
                 }
                 _ = clock.tick() => {
@@ -270,7 +285,8 @@ impl Incarnation {
             // A process whose setup has changed restarts.
             let is_other = self.directory.setup(name).is_some_and(|now| now != running.setup);
             let continues = wanted.get(name).is_some_and(|partition| {
-                !running.is_leaving || *partition.id() == running.partition()
+                (!running.is_leaving || *partition.id() == running.partition())
+                    && running.has_units_of(partition)
             });
             !continues || is_other || running.has_crashed()
         };
@@ -304,8 +320,8 @@ impl Incarnation {
             self.suspensions.forget(network);
             self.forget(network);
             self.unknown.retain(|name| name.network != *network);
-            self.waiting.retain(|id| id.network != *network);
         }
+        self.waiting.retain(|id| self.owned.contains_key(id));
         self.connect_peers();
         self.sync_grants();
     }
@@ -353,7 +369,7 @@ impl Incarnation {
             groups.limit(name, view.needs, view.instances);
         }
         let flow = self.surroundings.flow.clone();
-        let is_granted = self.is_granted(partition.id());
+        let is_granted = self.is_granted(partition);
         let (mut placement, rules) = self.directory.placement(name, &wiring, placements);
         let wire = |flow: &mut crate::flow::Flow, id| {
             flow.set_rules(id, rules);
@@ -370,7 +386,7 @@ impl Incarnation {
             return;
         }
         if !is_granted {
-            if self.waiting.insert(partition.id().clone()) {
+            if release_by(partition).is_none() && self.waiting.insert(partition.id().clone()) {
                 emit(WorkerEvent::WaitsForGrant { partition: partition.id().clone() });
             }
             return;
@@ -395,7 +411,7 @@ impl Incarnation {
             }
             id
         });
-        let units = self.grants.leases.units(partition.id());
+        let units = self.units(partition);
         let (setup, partition) = ((view.setup, known), (partition.clone(), &units));
         let running =
             Running::start(&self.surroundings, id, name.clone(), setup, partition, placement);
@@ -437,7 +453,6 @@ impl Incarnation {
         for (name, running) in &mut self.running {
             crashed.extend(running.has_crashed().then(|| name.network.clone()));
             running.check_for_hot_key(&self.surroundings.flow);
-            running.check_surplus(CHECK_EVERY);
             let unreachable =
                 self.surroundings.flow.with(|flow| flow.unreachable_receiver(running.id));
             let since = running.unreachable_since.unwrap_or_else(Instant::now);
@@ -492,7 +507,7 @@ impl Incarnation {
         self.owned.clear();
         let all: Vec<ProcessName> = self.running.keys().cloned().collect();
         self.stop(all, emit).await;
-        let ended = self.grants.finish(|_| true).await;
+        let ended = self.endings.finish(|_| true).await;
         self.stopped(ended, emit);
     }
 }
@@ -518,7 +533,7 @@ fn serve_links(
 /// the worker.
 async fn cluster_id(client: &Client) -> Result<ClusterId, Error> {
     loop {
-        match client.list_workers().await {
+        match client.list_workers().without_loads().await {
             Err(error) if error.is_retryable() => tracing::warn!(%error, "cannot start yet"),
             listed => return Ok(listed?.header.cluster_id),
         }

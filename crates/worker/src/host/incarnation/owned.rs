@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use quorate_client::{
     OwnedPartition,
-    internal::{Directive, Holder, Step},
+    internal::{Directive, Holder, Step, release_by},
 };
 use quorate_core::PartitionId;
 use tokio::time::Instant;
@@ -32,7 +32,13 @@ impl Incarnation {
         while let Some(directive) = holder.directive() {
             // A dataflow worker does not warm up, stand by or suspend.
             let Directive::Own(partition, epoch, step) = directive else { continue };
+            let is_revoked = release_by(&partition).is_some();
             match step {
+                Step::Interrupt | Step::Quiesce if is_revoked => {
+                    self.give_up(partition, holder, emit).await
+                }
+                // Its processes have the rest of the grace period.
+                Step::Save { .. } if is_revoked && self.endings.has(partition.id()) => {}
                 Step::Load | Step::Resume => {
                     self.run_partition(partition, step == Step::Load, emit).await
                 }

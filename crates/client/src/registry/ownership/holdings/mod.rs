@@ -13,13 +13,14 @@
 //! Invariants: a partition's epoch is monotonic. Nothing restarts in a released epoch, even if the
 //! change stream lags behind the release. The end of one epoch is reported before the next begins.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use quorate_core::{
-    Epoch, Key, Name, Owner, Partition, PartitionId, PartitionState, Record, RecordValue as _,
-    Replicas, store::mutation::InternalMutation,
+    Epoch, Holding, Key, Name, Owner, Partition, PartitionId, PartitionState, Record,
+    RecordValue as _, Replicas, store::mutation::InternalMutation,
 };
 use quorate_proto::convert::WatchEvent;
+use tokio::time::Instant;
 
 use super::{IncomingPartition, OwnedPartition, OwnershipEvent, event::Following};
 use crate::{sessions::session::Lease, streams::mirror::Mirror};
@@ -29,9 +30,11 @@ use crate::{sessions::session::Lease, streams::mirror::Mirror};
 pub(super) struct Holdings {
     worker: Name,
     lease: Arc<Lease>,
-    partitions: BTreeMap<PartitionId, Holding>,
-    /// The records of the owned partitions, of those that move here, and of the replicas that name the worker.
+    partitions: BTreeMap<PartitionId, Owned>,
+    /// The records of the owned partitions, of those that move here, and of the replicas and holdings that name the worker.
     mirror: Mirror,
+    /// The cluster's clock at the latest change, in milliseconds, and when that change arrived.
+    clock: Option<(u64, Instant)>,
     /// The partitions that the worker warms up for, or is a standby of.
     pub(super) incoming: BTreeMap<PartitionId, Option<Following>>,
     pub(super) warms_up: bool,
@@ -40,11 +43,18 @@ pub(super) struct Holdings {
 }
 
 #[derive(Debug)]
-struct Holding {
+struct Owned {
     partition: OwnedPartition,
     phase: Phase,
     /// Whether its epoch is that of a deletion, in which it never acts.
     is_fenced: bool,
+}
+
+/// The records of an owned partition, at one revision.
+struct Records<'a> {
+    partition: &'a Arc<Partition>,
+    replicas: Option<&'a Replicas>,
+    holding: Option<&'a Holding>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -66,6 +76,7 @@ impl Holdings {
             lease,
             partitions: BTreeMap::new(),
             mirror: Mirror::default(),
+            clock: None,
             incoming: BTreeMap::new(),
             warms_up: false,
             has_standbys: false,
@@ -73,7 +84,11 @@ impl Holdings {
     }
 
     /// Applies a change stream event. Returns the resulting ownership events, in order.
-    pub(super) fn apply(&mut self, event: WatchEvent) -> Vec<OwnershipEvent> {
+    pub(super) fn apply(&mut self, event: WatchEvent, now: Instant) -> Vec<OwnershipEvent> {
+        if let WatchEvent::Changes { time_ms, .. } = event {
+            self.clock = Some((time_ms, now));
+        }
+
         let (mut mirror, mut events) = (std::mem::take(&mut self.mirror), Vec::new());
         let (worker, session) = (self.worker.clone(), self.lease.id());
         let is_own = |owner: &Owner| owner.worker == worker && owner.session == session;
@@ -87,23 +102,37 @@ impl Holdings {
                 .chain(it.standbys.iter().map(|it| &it.worker))
                 .any(|it| *it == worker)
         };
+        let is_held = |holding: &Holding| holding.worker.as_ref() == Some(&worker);
         let mut changed = Vec::new();
         mirror.apply_filtered(
             event,
-            |it| owns(it) || moves_here(it) || Replicas::of(it).is_some_and(names),
-            |key, _, _| changed.extend(key.as_partition().or_else(|| key.id::<Replicas>())),
+            |it| {
+                owns(it)
+                    || moves_here(it)
+                    || Replicas::of(it).is_some_and(names)
+                    || Holding::of(it).is_some_and(is_held)
+            },
+            |key, _, _| {
+                let companion = || key.id::<Replicas>().or_else(|| key.id::<Holding>());
+                changed.extend(key.as_partition().or_else(companion));
+            },
         );
-        // A partition and its replicas change in one revision, and are read together.
+        // A partition, its replicas and its holding change in one revision, and are read together.
         for id in changed {
             let get = |key: Key| mirror.records().get(&key).map(|it| &it.value);
             let (current, replicas) =
                 (get(Key::partition(&id)), get(Key::of::<Replicas>(&id)).and_then(Replicas::of));
             self.has_standbys |= replicas.is_some_and(|it| !it.standbys.is_empty());
             match current.filter(|it| owns(it)) {
-                Some(Record::Partition(it)) => it
-                    .epoch
-                    .into_iter()
-                    .for_each(|epoch| self.owned(id.clone(), epoch, (it, replicas), &mut events)),
+                Some(Record::Partition(partition)) => {
+                    let holding = get(Key::of::<Holding>(&id)).and_then(Holding::of);
+                    self.owned(
+                        id.clone(),
+                        &Records { partition, replicas, holding },
+                        now,
+                        &mut events,
+                    );
+                }
                 _ => self.ended(&id, &mut events),
             }
             events.extend(self.warm_up(id, current.and_then(Partition::of), replicas));
@@ -188,10 +217,12 @@ impl Holdings {
     fn owned(
         &mut self,
         id: PartitionId,
-        epoch: Epoch,
-        (record, replicas): (&Arc<Partition>, Option<&Replicas>),
+        records: &Records<'_>,
+        now: Instant,
         events: &mut Vec<OwnershipEvent>,
     ) {
+        let &Records { partition: record, replicas, holding } = records;
+        let Some(epoch) = record.epoch else { return };
         if let Some(known) = self.partitions.get(&id) {
             let stopped = known.phase.is_stopped();
             if epoch < known.partition.epoch() || (epoch == known.partition.epoch() && stopped) {
@@ -206,8 +237,16 @@ impl Holdings {
             Some(before) if before.partition.epoch() == epoch => {
                 before.partition.with_record(record.clone())
             }
-            _ => OwnedPartition::new(id.clone(), epoch, record.clone(), self.lease.clone()),
+            _ => {
+                let mut new =
+                    OwnedPartition::new(id.clone(), epoch, record.clone(), self.lease.clone());
+                new.units = Arc::new(holding.map(Holding::units).unwrap_or_default());
+                new
+            }
         };
+        if let Some(until_ms) = holding.and_then(|holding| holding.revoked_until_ms) {
+            partition.release_by.get_or_insert_with(|| self.local_time(until_ms, now));
+        }
         if let Some(replicas) = replicas {
             partition.counts = replicas.shard_counts.as_slice().into();
         }
@@ -220,14 +259,14 @@ impl Holdings {
         let is_fenced =
             before.as_ref().filter(|_| is_same_epoch).map_or(is_deleted, |it| it.is_fenced);
         partition.is_removed |= is_deleted && !is_fenced;
-        let is_new = before.as_ref().is_none_or(
-            |Holding { partition: known, phase: known_phase, .. }| {
+        let is_new =
+            before.as_ref().is_none_or(|Owned { partition: known, phase: known_phase, .. }| {
                 !is_same_epoch
                     || *known_phase != phase
                     || known.processes() != partition.processes()
                     || known.is_removed != partition.is_removed
-            },
-        );
+                    || known.release_by != partition.release_by
+            });
 
         if let Some(before) = before.as_ref().filter(|_| !is_same_epoch) {
             before.partition.revoke();
@@ -244,12 +283,20 @@ impl Holdings {
                 _ => OwnershipEvent::Assigned(partition),
             });
         }
-        self.partitions.insert(id, Holding { partition, phase, is_fenced });
+        self.partitions.insert(id, Owned { partition, phase, is_fenced });
+    }
+
+    /// Converts a time on the cluster's clock, which may differ from this machine's. Snapshots do not show that clock, so
+    /// before the first change, every time counts as now.
+    fn local_time(&self, time_ms: u64, now: Instant) -> Instant {
+        let Some((seen_ms, seen_at)) = self.clock else { return now };
+        let ahead_ms = time_ms.saturating_sub(seen_ms).min(u32::MAX.into());
+        seen_at + Duration::from_millis(ahead_ms)
     }
 
     /// Records that the worker no longer owns a partition.
     fn ended(&mut self, id: &PartitionId, events: &mut Vec<OwnershipEvent>) {
-        let Some(Holding { partition, phase, .. }) = self.partitions.remove(id) else { return };
+        let Some(Owned { partition, phase, .. }) = self.partitions.remove(id) else { return };
         partition.revoke();
         match phase {
             Phase::Running | Phase::ReleaseRequested => {

@@ -230,7 +230,7 @@ impl Model {
     }
 
     fn receive(&mut self, event: WatchEvent) {
-        for event in self.holdings.apply(event) {
+        for event in self.holdings.apply(event, Instant::now()) {
             self.obey(event);
         }
     }
@@ -357,6 +357,6 @@ fn a_conversion_that_removes_the_processes_causes_no_event() {
     let converted = Partition { processes: Vec::new(), ..model.record.clone().unwrap() };
     let revision = Revision(model.revision);
     let records = vec![(key(), versioned(converted))];
-    model.holdings.apply(WatchEvent::Snapshot { revision, records });
-    assert!(model.holdings.apply(WatchEvent::SnapshotEnd { revision }).is_empty());
+    model.holdings.apply(WatchEvent::Snapshot { revision, records }, Instant::now());
+    assert!(model.holdings.apply(WatchEvent::SnapshotEnd { revision }, Instant::now()).is_empty());
 }

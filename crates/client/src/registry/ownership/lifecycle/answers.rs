@@ -99,11 +99,11 @@ impl Lifecycle {
         }
     }
 
-    /// The partition's save has failed in a way that no retry can change, so a stop or a removal no longer waits for it without limit.
+    /// The partition's save has failed in a way that no retry can change, so a stop, a removal or a revocation waits only for the handoff timeout.
     pub fn save_refused(&mut self, id: &PartitionId, epoch: Epoch, now: Instant) {
         let is_exiting = self.is_exiting;
         if let Some(entry) = self.current(id, epoch)
-            && (is_exiting || entry.partition.is_removed)
+            && (is_exiting || entry.partition.is_removed || entry.release_by.is_some())
             && entry.phase == Phase::Saving
         {
             entry.is_refused = true;

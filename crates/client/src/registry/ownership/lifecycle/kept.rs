@@ -218,6 +218,9 @@ impl Lifecycle {
         };
 
         let events = entry.kept.take().map(|kept| kept.events).unwrap_or_default();
+        // The state may be bound to units that belong to another partition now. It is saved, and loaded again with the new ones.
+        let has_other_units = partition.all_units() != entry.partition.all_units();
+        entry.release_by = has_other_units.then(|| now + self.handoff_timeout * 2);
         entry.epoch = partition.epoch();
         entry.partition = partition.clone();
         entry.is_requested = false;
@@ -225,7 +228,7 @@ impl Lifecycle {
         if entry.phase == Phase::Saving {
             entry.departure = Some(Departure::Reload);
         }
-        let is_handing_off = entry.phase != Phase::Serving;
+        let is_handing_off = entry.phase != Phase::Serving || has_other_units;
         self.notices.push(Notice::Report(id.clone(), Report::Kept(partition.epoch())));
         self.directives.push_back(Directive::Continue(partition));
 

@@ -10,11 +10,13 @@
 //!
 //! Invariants:
 //! - A partition is released or given back only after its host has answered the last directive.
-//! - State that cannot be saved is discarded only if the ownership has ended, or the host insists on leaving. A stop insists only
-//!   after [`HolderOptions::force_stop_after`], or if a save can never succeed.
+//! - State that cannot be saved is discarded only if the ownership has ended, the host insists on leaving, or the grace period of a
+//!   revocation is over. A stop insists only after [`HolderOptions::force_stop_after`], or if a save can never succeed.
 //! - A partition returns from `Saving` only after the host's answer, so that cannot cross a directive of the same epoch.
 //!   A save that succeeds therefore completes its handoff even if the move was cancelled.
 //! - A partition that was removed is handed off as in a stop: it is never served again, and its save is awaited and retried.
+//! - A partition whose resources are revoked is never served again, and is let go by the end of the grace period. Otherwise the
+//!   cluster would evict the session, and all other partitions would lose their state too.
 //! - A suspended host is told to start nothing, and its failures do not count.
 
 mod answers;
@@ -48,7 +50,7 @@ pub enum Step {
     Load,
     /// Its load is no longer wanted. Answer `stopped`, or let the load finish.
     Interrupt,
-    /// Accept no new work. Answer `quiesced` when the work in flight is done.
+    /// Accept no new work. Answer `quiesced` when the work in flight is done. Repeated if its resources are revoked meanwhile.
     Quiesce,
     /// Save it. Answer `stopped` or `failed`.
     Save {
@@ -113,6 +115,8 @@ struct Entry {
     phase: Phase,
     /// Whether the cluster wants it released.
     is_requested: bool,
+    /// When it must have been released, because it may no longer use its resources.
+    release_by: Option<Instant>,
     /// When the current step of its handoff began. `None` if there is none, or it is overdue.
     since: Option<Instant>,
     /// The failed attempts of the current load or save, and the last error.
@@ -430,7 +434,9 @@ impl Lifecycle {
         let Some(entry) = self.entries.get_mut(&id) else { return };
         let is_other = (entry.epoch, entry.partition.processes())
             != (partition.epoch(), partition.processes());
+        let is_newly_revoked = entry.release_by.is_none() && partition.release_by.is_some();
         entry.epoch = partition.epoch();
+        entry.release_by = partition.release_by.or(entry.release_by);
         entry.partition = partition;
         entry.is_requested = is_requested;
 
@@ -441,6 +447,9 @@ impl Lifecycle {
             Phase::Quiescing if stays && is_other => self.load(&id, now),
             Phase::Quiescing if stays => self.serve_again(&id),
             Phase::Saving if stays && entry.retry_at.is_some() => self.serve_again(&id),
+            Phase::Quiescing if is_newly_revoked => {
+                self.direct(&id, phase, Step::Quiesce, Some(now))
+            }
             _ if !is_other => {}
             Phase::Loading | Phase::Serving if is_requested || since.is_some() => {
                 self.direct(&id, Phase::Quiescing, Step::Quiesce, Some(now));
@@ -454,6 +463,7 @@ impl Lifecycle {
         if is_requested {
             self.hand_off(&id, now);
         }
+        self.time_revocation(&id);
     }
 
     fn lose(&mut self, partition: OwnedPartition, cause: &str, now: Instant) {
@@ -492,6 +502,11 @@ impl Lifecycle {
     }
 
     fn must_leave(&self, entry: &Entry) -> bool {
+        self.gives_up(entry) || entry.release_by.is_some()
+    }
+
+    /// Returns whether the host itself lets a partition go that it cannot save within the handoff timeout.
+    fn gives_up(&self, entry: &Entry) -> bool {
         self.insists || entry.is_refused || matches!(entry.departure, Some(Departure::GiveBack(_)))
     }
 
@@ -569,6 +584,7 @@ impl Lifecycle {
         if let Some(since) = since {
             self.wake(since + self.handoff_timeout);
         }
+        self.time_revocation(id);
     }
 
     /// Lets go of a partition that the host has stopped.
@@ -601,6 +617,7 @@ impl Entry {
     fn new(partition: OwnedPartition) -> Self {
         Self {
             epoch: partition.epoch(),
+            release_by: partition.release_by,
             partition,
             phase: Phase::Loading,
             is_requested: false,
@@ -626,6 +643,6 @@ impl Entry {
 
     /// Returns whether neither the cluster nor the host wants it gone.
     fn may_stay(&self) -> bool {
-        !self.is_requested && self.departure.is_none()
+        !self.is_requested && self.departure.is_none() && self.release_by.is_none()
     }
 }

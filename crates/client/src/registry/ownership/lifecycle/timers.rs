@@ -7,12 +7,18 @@
 //! | a save | it fails | it is reported, and goes on | discarded |
 //!
 //! A host that does not keep state cannot give up a save, and is stopped by force instead, unless it `awaits_saves`.
+//!
+//! After a revocation, the work in flight gets at most half of the grace period. Saves are then tried for the rest of it, whatever
+//! the handoff timeout, and every host is stopped by force at its end.
 
 use std::{collections::VecDeque, time::Duration};
 
 use quorate_core::{
     PartitionId,
-    internal::status::{Report, error_text},
+    internal::{
+        lease::ALLOWANCE_MS,
+        status::{Report, error_text},
+    },
 };
 use quorate_platform::log;
 use tokio::time::Instant;
@@ -21,6 +27,10 @@ use super::{Departure, Entry, Lifecycle, Notice, Phase, Step, Stop};
 
 /// A load that takes longer is logged.
 const SLOW_LOAD: Duration = Duration::from_secs(60);
+
+/// How long after a grace period a host may take to discard a partition. The rest of the cluster's allowance is for stopping it by
+/// force, and for the release.
+const DISCARD_MAX: Duration = Duration::from_millis(ALLOWANCE_MS / 3);
 
 /// The steps that the host has finished. It may work through its steps one at a time, so each that ends restarts the
 /// timeouts of the others. Only those count that began before a step's first timeout: otherwise a busy host would never
@@ -103,15 +113,24 @@ impl Lifecycle {
         at.is_some_and(|at| at <= now)
     }
 
+    /// Sets the timer for the current step of a revoked partition, which can be due before the handoff timeout.
+    pub(super) fn time_revocation(&mut self, id: &PartitionId) {
+        if let Some(at) = self.entries.get(id).and_then(Entry::grace_deadline) {
+            self.wake(at);
+        }
+    }
+
     fn handoff_deadline(&self, entry: &Entry) -> Option<Instant> {
         let since = entry.since?;
-        match entry.phase {
+        let has_no_timeout = entry.retry_at.is_some() || entry.release_by.is_some();
+        let timeout = match entry.phase {
             // Only a host that insists cannot wait for the cluster to return.
-            phase if self.is_suspended && !self.insists && phase != Phase::Lost => None,
-            Phase::Saving if entry.retry_at.is_some() && !self.must_leave(entry) => None,
+            phase if self.is_suspended && !self.insists && phase != Phase::Lost => return None,
+            Phase::Saving if has_no_timeout && !self.gives_up(entry) => None,
             Phase::Quiescing => Some(since + self.handoff_timeout),
             _ => Some(self.progress.deadline(since, self.handoff_timeout)),
-        }
+        };
+        timeout.into_iter().chain(entry.grace_deadline()).min()
     }
 
     fn check_retry(&mut self, id: &PartitionId, now: Instant) {
@@ -148,7 +167,12 @@ impl Lifecycle {
         let may_give_up = self.keeps_state && !self.must_leave(&self.entries[id]);
         let Some(entry) = self.entries.get_mut(id) else { return };
         let is_final = self.stop.is_some() || entry.partition.is_removed;
-        let cause = entry.error.clone().unwrap_or_else(|| "save did not finish in time".to_owned());
+        let is_grace_over = entry.release_by.is_some_and(|at| at <= now);
+        let mut cause =
+            entry.error.clone().unwrap_or_else(|| "save did not finish in time".to_owned());
+        if is_grace_over {
+            cause = format!("its resources were revoked, and the grace period is over: {cause}");
+        }
         match entry.phase {
             Phase::Lost => self.direct(id, Phase::Lost, Step::Overdue(cause), None),
             _ if self.is_suspended => {
@@ -171,10 +195,11 @@ impl Lifecycle {
             Phase::Saving if may_give_up && !entry.is_given_up => {
                 self.direct(id, Phase::Saving, Step::GiveUp, Some(now));
             }
-            Phase::Saving if self.awaits_saves && entry.retry_at.is_none() => {
+            Phase::Saving if self.awaits_saves && entry.retry_at.is_none() && !is_grace_over => {
                 log::warn!(partition = %id, "the handoff is waiting for a slow save");
                 entry.since = Some(now);
                 self.wake(now + self.handoff_timeout);
+                self.time_revocation(id);
             }
             Phase::Saving => {
                 if self.keeps_state || entry.error.is_some() && !self.awaits_work {
@@ -192,5 +217,18 @@ impl Lifecycle {
             }
             Phase::Loading | Phase::Serving => self.discard(id, cause, now),
         }
+    }
+}
+
+impl Entry {
+    /// Returns when its current step must end for it to be released within its grace period, if it is revoked.
+    fn grace_deadline(&self) -> Option<Instant> {
+        let release_by = self.release_by?;
+        let since = self.since?;
+        Some(match self.phase {
+            Phase::Quiescing => since + release_by.saturating_duration_since(since) / 2,
+            Phase::Lost => release_by + DISCARD_MAX,
+            Phase::Loading | Phase::Serving | Phase::Saving => release_by,
+        })
     }
 }

@@ -174,7 +174,6 @@ fn constraints_out_of_bounds() {
         "net.toml:10:14: policy.shares[1]: must be at least 1, is 0"
     );
     assert!(shares("shares = []").contains("policy.shares: must be 1 to the number of processes"));
-    assert_eq!(shares("pool = \"p\""), "net.toml:10:8: policy.pool: must be given with tenant");
     assert_eq!(shares("tenant = \"a\""), "net.toml:10:10: policy.tenant: must be given with pool");
     assert!(shares("pool = \"p\"\ntenant = \"a b\"").contains("11:10: policy.tenant"));
 }
