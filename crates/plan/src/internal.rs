@@ -10,6 +10,7 @@ pub use crate::cluster::{
     explanations::{
         describe::{DescribedHold, describe_holds},
         risks::{plan_without, risks},
+        unowned::{Missing, Unowned},
     },
     holds::{Cause, Held, Holds, MassLoss},
     moves::{
@@ -25,4 +26,4 @@ pub use crate::cluster::{
     },
     view::fleet_views::FleetViews,
 };
-pub use crate::pools::{PoolDecision, PoolQueue, Wait, describe_waits};
+pub use crate::pools::{Excess, PoolDecision, PoolQueue, Wait, describe_waits, place_together};

@@ -1,6 +1,11 @@
 //! Iteration over the changes since a given revision. Pure.
 
-use quorate_core::{Key, Kind, Record, Revision, State, internal::NETWORKS};
+use std::collections::BTreeSet;
+
+use quorate_core::{
+    Allocation, Holder, Key, Kind, Name, Network, Partition, PartitionId, PartitionNeeds,
+    PartitionState, Pool, Record, RecordValue as _, Revision, Set, State, internal::NETWORKS,
+};
 
 /// A changed record with its previous and new value.
 pub(super) struct Changed<'a> {
@@ -28,6 +33,76 @@ pub(super) fn since(state: &State, seen: Revision) -> Option<impl Iterator<Item 
             })
         })
     })
+}
+
+impl<'a> Changed<'a> {
+    /// Returns the partition that holds the allocation that has changed.
+    pub(super) fn holder(&self) -> Option<&'a PartitionId> {
+        match &Allocation::of(self.after.or(self.before)?)?.holder {
+            Holder::Partition(id) => Some(id),
+            Holder::Session(_) => None,
+        }
+    }
+
+    /// Returns the pool that has gained or lost a kind of resource. That changes which needs are taken from it.
+    pub(super) fn reshaped_pool(&self) -> Option<Name> {
+        let resources = |record: Option<&'a Record>| {
+            let pool = record.and_then(Pool::of);
+            pool.into_iter().flat_map(|pool| pool.capacity.iter().map(|(name, _)| name))
+        };
+        self.key.id::<Pool>().filter(|_| !resources(self.before).eq(resources(self.after)))
+    }
+}
+
+/// Returns the unowned partitions that may have gained or lost the right to be assigned after `seen`, by a change of another
+/// record than their own.
+pub(super) fn recleared(state: &State, seen: Revision) -> BTreeSet<PartitionId> {
+    let mut ids = BTreeSet::new();
+    // The sets and networks of which any partition may be affected.
+    let mut whole = BTreeSet::new();
+    for change in since(state, seen).into_iter().flatten() {
+        match change.key.kind {
+            Kind::Allocation | Kind::PartitionNeeds => {
+                let id = change.holder().cloned().or_else(|| change.key.id::<PartitionNeeds>());
+                let Some(id) = id else { continue };
+                if state.get(&Key::set(&id.network)).is_some() {
+                    ids.insert(id);
+                } else {
+                    whole.insert(id.network);
+                }
+            }
+            // A network is cleared as a whole.
+            Kind::Partition if state.pools() > 0 => {
+                let network = change.key.as_partition().map(|id| id.network);
+                whole.extend(network.filter(|name| pool_of_network(state, name).is_some()));
+            }
+            Kind::Set => whole.extend(change.key.id::<Set>()),
+            Kind::Network => whole.extend(change.key.id::<Network>()),
+            Kind::Pool => {
+                let users = change
+                    .reshaped_pool()
+                    .map(|pool| state.networks_of(&pool).cloned().collect::<Vec<_>>());
+                whole.extend(users.into_iter().flatten());
+            }
+            Kind::Role | Kind::Account => {
+                whole.extend(state.pools_named().flat_map(|pool| state.networks_of(pool)).cloned());
+            }
+            _ => {}
+        }
+    }
+
+    let is_unowned = |partition: &Partition| partition.state == PartitionState::Unassigned;
+    ids.retain(|id| state.partition(id).is_some_and(|partition| is_unowned(partition)));
+    for name in &whole {
+        let all = state.all_in::<Partition>(name);
+        ids.extend(all.filter(|(_, partition)| is_unowned(partition)).map(|(id, _)| id));
+    }
+    ids
+}
+
+/// Returns the pool that a dataflow network names.
+pub(super) fn pool_of_network<'a>(state: &'a State, name: &Name) -> Option<&'a Name> {
+    state.value::<Network>(&Key::network(name))?.spec.policy.pool.as_ref()
 }
 
 /// Returns whether a key may hold the options of a set or network.

@@ -3,6 +3,8 @@
 //! Cheap changes are applied in every reconcile pass, so that the view outlives the history. A changed set or network, very many
 //! changes, and a rebuild wait for the next plan, which runs on another thread than consensus.
 
+use std::borrow::Cow;
+
 use quorate_core::{Key, Kind, Revision, State};
 use quorate_plan::{
     cluster::{ClusterError, ClusterView},
@@ -47,11 +49,11 @@ impl<V: View> Followed<V> {
         let Some((mut view, seen)) = self.known.take() else { return };
         let Some(changed) = changed_keys(state, seen) else { return };
         let is_structure =
-            |key: &&Key| matches!(key.kind, Kind::Set | Kind::Network | Kind::Connection);
+            |key: &Cow<'_, Key>| matches!(key.kind, Kind::Set | Kind::Network | Kind::Connection);
         self.is_deferred = changed.len() > CHEAP_CHANGES_MAX || changed.iter().any(is_structure);
         self.known = match self.is_deferred {
             true => Some((view, seen)),
-            false => view.update(state, &changed).then(|| (view, state.revision())),
+            false => update(&mut view, state, &changed).then(|| (view, state.revision())),
         };
     }
 
@@ -59,7 +61,7 @@ impl<V: View> Followed<V> {
     pub(super) fn current(&mut self, state: &State) -> Option<&mut V> {
         self.is_deferred = false;
         let updated = self.known.take().and_then(|(mut view, seen)| {
-            view.update(state, &changed_keys(state, seen)?).then_some(view)
+            update(&mut view, state, &changed_keys(state, seen)?).then_some(view)
         });
         let view = updated.map_or_else(|| V::build(state), Ok);
         let view =
@@ -68,9 +70,15 @@ impl<V: View> Followed<V> {
     }
 }
 
-fn changed_keys(state: &State, seen: Revision) -> Option<Vec<&Key>> {
+fn changed_keys(state: &State, seen: Revision) -> Option<Vec<Cow<'_, Key>>> {
     let keys = changes::since(state, seen)?.map(|change| change.key);
-    Some(keys.filter(|key| key.kind != Kind::Entry).collect())
+    let keys = keys.filter(|key| key.kind != Kind::Entry).map(Cow::Borrowed);
+    let recleared = changes::recleared(state, seen).into_iter();
+    Some(keys.chain(recleared.map(|id| Cow::Owned(Key::partition(&id)))).collect())
+}
+
+fn update(view: &mut impl View, state: &State, changed: &[Cow<'_, Key>]) -> bool {
+    view.update(state, &changed.iter().map(Cow::as_ref).collect::<Vec<_>>())
 }
 
 /// The view for grants.

@@ -10,7 +10,8 @@ use quorate_core::{
     ProcessEdge, Record, Rejection, Reply, Resources, Stamp, State, apply,
     dataflow::definition::NetworkOptions,
     registry::plan::{
-        GranularityLimit, Layout, NetworkPlan, PartitionLayout, Plan, ProcessMove, ProcessReason,
+        GranularityLimit, Layout, NetworkPlan, Obstacle, PartitionLayout, Plan, ProcessMove,
+        ProcessReason, RejectedPartition,
     },
     store::rejection::Reason,
 };
@@ -18,6 +19,7 @@ use quorate_plan::{
     COARSE_PPM, Strategies,
     cluster::{BalancePolicy, ClusterView, MoveScope, WorkerSpec, rebalance},
     imbalance_of_shares_ppm,
+    internal::Excess,
 };
 use quorate_proto::convert::NetworkNumbers;
 
@@ -71,7 +73,10 @@ pub fn dry_run_with(
     };
     let (before, after) = (layout(state, name), layout(&then, name));
     let moves = process_moves(&then, name, &before, &after);
-    let placement = placement(&then, name, workers)?;
+    let mut placement = placement(&then, name, workers)?;
+    if let Some(blocked) = pool_obstacle(&then, name) {
+        reject_all(&mut placement, &after, &blocked);
+    }
     Ok(DryRun { plan: NetworkPlan { outcome, before, after, moves, placement }, numbers })
 }
 
@@ -187,15 +192,32 @@ fn gains<'a>(
     gains
 }
 
-/// Plans where the partitions that are unowned after the apply would be granted. No owned partition
-/// is moved.
+/// Returns what keeps a network from ever being granted by its pool.
+fn pool_obstacle(then: &State, name: &Name) -> Option<Obstacle> {
+    let excess = Excess::of_network(then, name)?;
+    let (pool, _) = stored(then, name)?.1.spec.policy.source()?;
+    Some(Obstacle::Pool { reason: format!("the network can never fit pool {pool}: {excess}") })
+}
+
+/// Replaces a placement by one in which no partition gets a worker.
+fn reject_all(placement: &mut Plan, layout: &Layout, blocked: &Obstacle) {
+    let rejected = |found: &PartitionLayout| RejectedPartition {
+        partition: found.id.clone(),
+        blocked: blocked.clone(),
+    };
+    placement.rejected = layout.partitions.iter().map(rejected).collect();
+    placement.waves.clear();
+    placement.after = placement.before.clone();
+}
+
+/// Plans where the network's partitions that are unowned after the apply would be granted. No owned partition is moved.
 fn placement(
     then: &State,
     name: &Name,
     workers: Option<Vec<WorkerSpec>>,
 ) -> Result<Plan, Rejection> {
     let view = match workers {
-        None => ClusterView::of(then),
+        None => ClusterView::placing_only(then, name),
         Some(workers) => ClusterView::of_network(then, name, workers),
     };
     let view = view.map_err(|error| Rejection::invalid("workers", error.to_string()))?;

@@ -1,8 +1,7 @@
 //! Turns allocations into the allocator's input, and its plan back into commands.
 //!
-//! Half a pipeline finishes no message, so a network that waits for its grants is one claim: it is granted when all its
-//! partitions have owners, and preempted as a whole. If it has lost part of its grant, as in a failover, that remainder goes
-//! before the fair round. A network that exceeds the capacity or its tenant's limit as a whole claims partition by partition.
+//! Half a pipeline finishes no message, so a network is one claim: it is granted when workers can take all its partitions, and
+//! preempted as a whole. If it has grown, the remainder goes before the fair round.
 //!
 //! A grant keeps a unit that is removed from the pool. Such a unit takes no capacity, and revoking the grant would not free it
 //! for anybody. So the allocator does not see it, and sees a guarantee and a limit of its tenant that are lower by as much.
@@ -13,20 +12,27 @@ use std::{
 };
 
 use quorate_core::{
-    Allocation, AllocationId, AllocationState, Holder, Name, PartitionState, Pool, Preemption,
-    Resources, Revision, Revocation, RevocationCause, State,
-    internal::lease::{
-        DEFAULT_TENANT, covers, is_lease, removed_units, status_of, tenant_of, waits_for_grant,
+    Allocation, AllocationGrant, AllocationId, AllocationState, Name, Partition, PartitionId,
+    PartitionState, Pool, Preemption, Resources, Revision, Revocation, State,
+    internal::{
+        lease::{DEFAULT_TENANT, can_restore, is_lease, removed_units, tenant_of, waits_for_grant},
+        needs::WITH_NEEDS,
     },
 };
 
-use super::PoolDecision;
+use super::{
+    PoolDecision,
+    queue::{holder, network_of},
+    subtract,
+    takers::Takers,
+    vacancies::unowned_in,
+};
 use crate::allocate::{
     self, AllocationError, AllocationPlan, AllocationPolicy, Context, GrantId, GrantOwner,
-    PoolView, RequestId, RevocationReason, StandingGrant, WaitingRequest, allocate_in,
+    PoolView, RequestId, RevocationReason, StandingGrant, WaitReason, WaitingRequest, allocate_in,
 };
 
-/// When a lease starves in a pool that has no threshold. Other requests do not, as released programs expect.
+/// When a lease or a required allocation starves in a pool that has no threshold. Raw requests do not, as released programs expect.
 const LEASE_STARVING_MS: u64 = 30_000;
 
 pub(super) type Member<'a> = (AllocationId, &'a Allocation);
@@ -48,17 +54,25 @@ pub(super) struct Claims<'a> {
     partial: Vec<(GrantId, RequestId)>,
     /// The requests of whole networks, and their remainders.
     networks: Vec<RequestId>,
-    /// The allocations that cannot be granted yet, each with one that is the cause: it has no owner, or is being revoked.
-    pub(super) unready: Vec<(AllocationId, Member<'a>)>,
+    /// The allocations that cannot be granted yet.
+    pub(super) unready: Vec<(AllocationId, Unready)>,
+}
+
+/// The partition because of which an allocation cannot be granted, however much is free.
+#[derive(Debug, Clone)]
+pub(super) enum Unready {
+    /// It has no owner, and the allocation is granted only to one.
+    Unowned(PartitionId),
+    /// Its owner must release it first.
+    Releasing(PartitionId),
+    /// No worker can take it.
+    NoWorker(PartitionId),
+    /// It has yet to get the allocation that it requires.
+    Unrequested(PartitionId),
 }
 
 impl<'a> Claims<'a> {
-    pub(super) fn of(
-        state: &'a State,
-        name: &Name,
-        pool: &Pool,
-        ids: impl Iterator<Item = AllocationId>,
-    ) -> Self {
+    pub(super) fn new(state: &'a State, name: &Name, pool: &Pool) -> Self {
         let names = pool.tenants.keys().cloned().chain(Name::new(DEFAULT_TENANT));
         let tenants: BTreeMap<_, _> =
             names.filter_map(|name| Some((name.clone(), tenant_of(pool, &name)?))).collect();
@@ -87,30 +101,53 @@ impl<'a> Claims<'a> {
             unready: Vec::new(),
         };
         claims.charge_removed_units();
-
-        let mut networks = BTreeMap::<_, Vec<Member<'a>>>::new();
-        for (id, allocation) in ids.filter_map(|id| state.allocation(&id).map(|it| (id, &**it))) {
-            match &allocation.holder {
-                Holder::Partition(of) if allocation.required => {
-                    networks
-                        .entry((&of.network, &allocation.tenant))
-                        .or_default()
-                        .push((id, allocation));
-                }
-                _ => claims.add(vec![(id, allocation)]),
-            }
-        }
-        for ((network, tenant), members) in networks {
-            let (whole, limit) = (sum(&members), tenant_of(pool, tenant).unwrap_or_default().limit);
-            let can_fit = covers(&pool.capacity, &whole)
-                && limit.iter().all(|(it, most)| whole.get(it) <= *most);
-            match can_fit && waits_for_grant(state, network) {
-                true => claims.add_network(members),
-                false => members.into_iter().for_each(|it| claims.add(vec![it])),
-            }
-        }
-        claims.inherit_waits();
         claims
+    }
+
+    /// Adds the sum of a tenant's grants to sets. No plan that [seeks victims](Self::seeks_victims) is valid with it.
+    pub(super) fn add_sum(&mut self, tenant: &Name, amount: &Resources) {
+        let id = GrantId(self.members.len() as u64);
+        self.context.permanent.insert(id);
+        self.grants.push(StandingGrant {
+            id,
+            tenant: tenant.clone(),
+            amount: amount.clone(),
+            priority: 0,
+            revision: Revision(0),
+            owner: GrantOwner::Session(AllocationGrant::NO_SESSION),
+            idle_since_ms: None,
+            grace_end_ms: None,
+        });
+        self.members.push(Vec::new());
+    }
+
+    /// Adds the claims of these allocations. Those of sets must be for partitions that a worker can take.
+    pub(super) fn add_all<'i>(
+        &mut self,
+        ids: impl Iterator<Item = &'i AllocationId>,
+        takers: &mut Takers<'a>,
+    ) {
+        let state = self.state;
+        let mut networks = BTreeMap::<_, Vec<Member<'a>>>::new();
+        for id in ids {
+            let Some(allocation) = state.allocation(id) else { continue };
+            let member = (id.clone(), &**allocation);
+            match network_of(state, allocation) {
+                Some(network) => {
+                    networks.entry((network, &allocation.tenant)).or_default().push(member)
+                }
+                None => self.add(member),
+            }
+        }
+
+        for ((network, _), members) in networks {
+            if waits_for_grant(state, network) {
+                self.add_network(network, members, takers);
+            } else {
+                members.into_iter().for_each(|member| self.add(member));
+            }
+        }
+        self.inherit_waits();
     }
 
     /// Subtracts the removed units that each tenant still uses from its guarantee and its limit.
@@ -175,27 +212,30 @@ impl<'a> Claims<'a> {
         usize::try_from(id).ok().and_then(|at| self.members.get(at)).map_or(&[], Vec::as_slice)
     }
 
-    fn add_network(&mut self, members: Vec<Member<'a>>) {
+    fn add_network(&mut self, network: &Name, members: Vec<Member<'a>>, takers: &mut Takers<'a>) {
         let (waiting, held): (Vec<_>, Vec<_>) =
             members.into_iter().partition(|(_, it)| it.grant().is_none());
         let (granted, revoking): (Vec<_>, Vec<_>) =
             held.into_iter().partition(|(_, it)| matches!(it.state, AllocationState::Granted(_)));
-        let leaving = revoking.first().cloned();
+        let leaving = revoking.first().and_then(|(_, allocation)| holder(allocation));
         self.add_grant(revoking);
-        let (grant, request) = (self.add_grant(granted), RequestId(self.members.len() as u64));
-        let obstacle = waiting
-            .iter()
-            .find(|(_, it)| !self.has_owner(it))
-            .cloned()
-            .or(leaving.filter(|_| grant.is_none()));
-        self.unready.extend(
-            obstacle
-                .iter()
-                .flat_map(|cause| waiting.iter().map(|(id, _)| (id.clone(), cause.clone()))),
-        );
-        if waiting.is_empty() || grant.is_none() && obstacle.is_some() {
+        let grant = self.add_grant(granted);
+        if waiting.is_empty() {
             return;
         }
+
+        let obstacle = match leaving {
+            Some(partition) if grant.is_none() => Some(Unready::Releasing(partition.clone())),
+            _ => self.network_obstacle(network, &waiting, takers),
+        };
+        if let Some(obstacle) = &obstacle {
+            self.unready.extend(waiting.iter().map(|(id, _)| (id.clone(), obstacle.clone())));
+            if grant.is_none() {
+                return;
+            }
+        }
+
+        let request = RequestId(self.members.len() as u64);
         self.add_request(waiting);
         self.networks.extend(obstacle.is_none().then_some(request));
         if let Some(grant) = grant {
@@ -204,12 +244,35 @@ impl<'a> Claims<'a> {
         }
     }
 
+    /// Returns what keeps the waiting allocations of a network from being granted, other than the pool.
+    fn network_obstacle(
+        &self,
+        network: &Name,
+        waiting: &[Member<'a>],
+        takers: &mut Takers<'a>,
+    ) -> Option<Unready> {
+        let state = self.state;
+        let obstacle = waiting.iter().find_map(|(_, allocation)| self.obstacle(allocation));
+        if obstacle.is_some() || state.level() < WITH_NEEDS {
+            return obstacle;
+        }
+
+        // The requests of a large network are made by several commands.
+        let mut ids = state.all_in::<Partition>(network).map(|(id, _)| id);
+        match ids.find(|id| !state.requirement_is_met(id)) {
+            Some(id) => Some(Unready::Unrequested(id)),
+            None => takers.misfit(network).map(Unready::NoWorker),
+        }
+    }
+
     /// Adds the claim of one allocation.
-    fn add(&mut self, members: Vec<Member<'a>>) {
-        match &members[0] {
-            (_, it) if it.grant().is_some() => drop(self.add_grant(members)),
-            (_, it) if self.has_owner(it) => self.add_request(members),
-            member => self.unready.push((member.0.clone(), member.clone())),
+    fn add(&mut self, member: Member<'a>) {
+        if member.1.grant().is_some() {
+            self.add_grant(vec![member]);
+        } else if let Some(obstacle) = self.obstacle(member.1) {
+            self.unready.push((member.0, obstacle));
+        } else {
+            self.add_request(vec![member]);
         }
     }
 
@@ -223,10 +286,7 @@ impl<'a> Claims<'a> {
         let amount = self.occupied_by(&members);
         let is_needed = |why: &Preemption| amount.get(&why.resource) > 0 && self.is_claimed(why);
         let is_unclaimed = |(id, it): &Member<'a>| {
-            let is_preempted = status_of(self.state, id)
-                .and_then(|it| it.cause)
-                .is_none_or(|it| it == RevocationCause::Preempted);
-            is_preempted && revocation(it).is_some_and(|(_, why)| !is_needed(why))
+            revocation(it).is_some_and(|(_, why)| can_restore(self.state, id) && !is_needed(why))
         };
         let grace_end_ms = members.iter().filter_map(|(_, it)| Some(revocation(it)?.0)).max();
         let is_unclaimed = members.iter().all(is_unclaimed);
@@ -248,7 +308,8 @@ impl<'a> Claims<'a> {
 
     fn add_request(&mut self, members: Vec<Member<'a>>) {
         let Some((id, first)) = members.first() else { return };
-        let can_starve = self.protects_raw || is_lease(self.state, id);
+        let can_starve =
+            self.protects_raw || self.precedes_owner(first) || is_lease(self.state, id);
         self.requests.push(WaitingRequest {
             id: RequestId(self.members.len() as u64),
             tenant: first.tenant.clone(),
@@ -260,11 +321,71 @@ impl<'a> Claims<'a> {
         self.members.push(members);
     }
 
-    fn has_owner(&self, allocation: &Allocation) -> bool {
-        let Holder::Partition(id) = &allocation.holder else { return true };
-        self.state
-            .partition(id)
-            .is_some_and(|it| it.owner.is_some() && it.state != PartitionState::Deleted)
+    /// Returns why the ownership of its partition keeps an allocation waiting. A required one is granted before the assignment,
+    /// and one that was requested by hand after it.
+    fn obstacle(&self, allocation: &Allocation) -> Option<Unready> {
+        let id = holder(allocation)?;
+        let partition = self.state.partition(id);
+        let is_owned =
+            partition.is_some_and(|it| it.owner.is_some() && it.state != PartitionState::Deleted);
+        if self.precedes_owner(allocation) {
+            is_owned.then(|| Unready::Releasing(id.clone()))
+        } else {
+            (!is_owned).then(|| Unready::Unowned(id.clone()))
+        }
+    }
+
+    fn precedes_owner(&self, allocation: &Allocation) -> bool {
+        allocation.required && self.state.level() >= WITH_NEEDS
+    }
+
+    /// Returns whether `plan` revokes a grant, or leaves a request waiting that a guarantee could justify.
+    pub(super) fn seeks_victims(&self, plan: &AllocationPlan) -> bool {
+        let waiting: BTreeSet<RequestId> = plan.waiting.iter().map(|it| it.request).collect();
+        let is_guaranteed = |request: &WaitingRequest| {
+            // Both are in name order.
+            let mut tenants = self.pool.tenants.iter().zip(&plan.shares);
+            tenants.find(|(tenant, _)| tenant.name == request.tenant).is_some_and(
+                |(tenant, share)| {
+                    request.amount.iter().any(|(resource, amount)| {
+                        share.before.get(resource).saturating_add(amount)
+                            <= tenant.guarantee.get(resource)
+                    })
+                },
+            )
+        };
+        !plan.revocations.is_empty()
+            || self.requests.iter().any(|it| waiting.contains(&it.id) && is_guaranteed(it))
+    }
+
+    /// Returns the requests that `plan` grants or preempts for, although earlier ones take the workers that they need.
+    pub(super) fn without_workers(
+        &self,
+        plan: &AllocationPlan,
+        takers: &mut Takers<'a>,
+    ) -> BTreeSet<RequestId> {
+        let preempting = plan
+            .waiting
+            .iter()
+            .filter(|waiting| matches!(waiting.reason, WaitReason::AwaitsRevocation { .. }));
+        let mut preempting: Vec<RequestId> = preempting.map(|waiting| waiting.request).collect();
+        preempting.sort_by_key(|request| !self.context.claimants.contains(request));
+
+        let mut vacancies = None;
+        let mut postponed = BTreeSet::new();
+        for request in plan.grants.iter().map(|grant| grant.request).chain(preempting) {
+            let Some((_, first)) = self.members(request.0).first() else { continue };
+            let Some(id) = holder(first).filter(|_| self.precedes_owner(first)) else { continue };
+            let vacancies = vacancies.get_or_insert_with(|| takers.left().clone());
+            let has_place = match network_of(self.state, first) {
+                Some(network) => vacancies.take_all(&unowned_in(self.state, network)).is_ok(),
+                None => vacancies.take(id).is_some(),
+            };
+            if !has_place {
+                postponed.insert(request);
+            }
+        }
+        postponed
     }
 
     pub(super) fn requests(&self) -> &[WaitingRequest] {
@@ -281,7 +402,13 @@ impl<'a> Claims<'a> {
         allocate_in(&PoolView { pool, grants, requests, policy: *policy, now_ms }, &self.context)
     }
 
-    pub(super) fn decision(&self, plan: &AllocationPlan, restored: &[GrantId]) -> PoolDecision {
+    /// Converts a plan, without what it does for the `postponed` requests.
+    pub(super) fn decision(
+        &self,
+        plan: &AllocationPlan,
+        restored: &[GrantId],
+        postponed: &BTreeSet<RequestId>,
+    ) -> PoolDecision {
         let granted = |id: GrantId| {
             self.members(id.0).iter().filter_map(|(id, it)| Some((id.clone(), it.grant()?.epoch)))
         };
@@ -289,6 +416,7 @@ impl<'a> Claims<'a> {
             let RevocationReason::Preempted { request, resource, .. } = &it.reason;
             (it.grant, *request, resource.clone())
         });
+        let preempted = preempted.filter(|(_, request, _)| !postponed.contains(request));
         let revocations =
             preempted.chain(self.deadlock(plan)).filter_map(|(grant, request, resource)| {
                 let (request, claimant) = self.members(request.0).first()?;
@@ -307,6 +435,7 @@ impl<'a> Claims<'a> {
             grants: plan
                 .grants
                 .iter()
+                .filter(|it| !postponed.contains(&it.request))
                 .flat_map(|it| self.members(it.request.0))
                 .map(|(id, _)| id.clone())
                 .collect(),
@@ -354,12 +483,6 @@ impl<'a> Claims<'a> {
         victims.max_by_key(|(grant, ..)| {
             self.members(grant.0).first().map(|(id, _)| (id.number, id.part))
         })
-    }
-}
-
-fn subtract(from: &mut Resources, amount: &Resources) {
-    for (resource, amount) in amount.iter() {
-        from.set(resource.clone(), from.get(resource).saturating_sub(amount));
     }
 }
 

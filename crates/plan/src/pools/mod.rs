@@ -1,61 +1,54 @@
 //! Plans a pool from the cluster's state.
 //!
 //! ```text
-//! changes --> PoolQueue --the front of each tenant's queue--> Claims --allocate--> PoolDecision
-//!                 ^                                                        |
-//!                 +------------------------ Service <----------------------+
+//!                            Takers: which partitions could have a worker
+//!                               |                         |
+//! changes --> PoolQueue --the front of each line--> Claims --allocate--> PoolDecision
+//!                 ^                                              |
+//!                 +------------------- Service <-----------------+
 //! ```
 //!
-//! A pass costs time in proportion to the grants, the tenants and the different amounts that wait, but not to the length of
-//! the queue. The front of a queue has the first requests for each set of resources, so that many requests for a licence do not
-//! hide a starving one for GPUs.
+//! A pass costs time in proportion to the grants of jobs and networks, the tenants and the different amounts that wait, but not
+//! to the length of the queue. Each tenant has a line for each set of resources, so that many requests for a licence do not hide
+//! a starving one for GPUs.
+//!
+//! Invariants: a partition's request is granted only if a worker can take the partition, together with those that are granted
+//! before it. A network is granted whole, and holds nothing while it cannot be completed.
 
 mod claims;
+pub(crate) mod excess;
+mod queue;
 mod service;
+mod takers;
+pub(crate) mod vacancies;
 mod waits;
 
-use std::{
-    cmp::Reverse,
-    collections::{BTreeMap, BTreeSet, btree_map::Entry},
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
-    Allocation, AllocationId, AllocationState, Epoch, Holder, KeyRange, Name, Pool,
-    RecordValue as _, Revocation, State, internal::lease::tenant_of,
+    AllocationId, AllocationState, Epoch, Name, PartitionId, Pool, Resources, Revocation, State,
+    internal::{
+        lease::{removed_units, tenant_of},
+        needs::WITH_NEEDS,
+        policy::alone,
+    },
 };
 
-pub use self::waits::{Wait, describe_waits};
-use self::{claims::Claims, service::Service};
+use self::{
+    claims::Claims,
+    queue::{Filing, Line, LineKey, Shape, holder, network_of, place, shape},
+    takers::Takers,
+};
+pub use self::{
+    excess::Excess,
+    queue::PoolQueue,
+    vacancies::place_together,
+    waits::{Wait, describe_waits},
+};
 use crate::allocate::{AllocationError, AllocationPlan, GrantBasis, WaitReason};
 
-/// How many requests of each tenant for each set of resources a pass considers at first, and the factor by which it looks further.
+/// How many requests of each line a pass considers at first, and the factor by which it looks further.
 const DEPTH: usize = 8;
-
-/// An amount, in a form that can be a key.
-type Shape = Vec<(Name, u64)>;
-
-/// A request's priority and allocation number, which sort in the order of service.
-type Place = (Reverse<u32>, u64);
-
-/// What the leader keeps of one pool between passes.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct PoolQueue {
-    /// The waiting requests of sessions, by tenant.
-    tenants: BTreeMap<Name, TenantQueue>,
-    /// All other allocations: grants, and those of partitions.
-    others: BTreeSet<AllocationId>,
-    /// The requests that grants were revoked for, until a pass finds them granted or gone.
-    claimants: BTreeSet<AllocationId>,
-    service: Service,
-}
-
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct TenantQueue {
-    /// The requests, by the resources that they name.
-    by_resources: BTreeMap<Vec<Name>, BTreeSet<Place>>,
-    /// How many requests ask for each amount.
-    shapes: BTreeMap<Shape, usize>,
-}
 
 /// The commands to propose for one pool.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -68,69 +61,30 @@ pub struct PoolDecision {
     pub revocations: Vec<Revocation>,
     /// The grants whose preemption is no longer needed.
     pub restored: Vec<(AllocationId, Epoch)>,
+    /// The grants that go back to the queue, because their partitions cannot run.
+    pub returned: Vec<(AllocationId, Epoch)>,
+    /// When the decision may change although the state does not, on the state's clock.
+    pub next_ms: Option<u64>,
+}
+
+/// The waiting requests that a pass may consider.
+struct Candidates<'q> {
+    /// The lines of sessions, and of partitions that a worker can take.
+    lines: Vec<(&'q LineKey, &'q Line)>,
+    /// The requests of other lines whose partitions have a worker of their own.
+    singles: Vec<AllocationId>,
+}
+
+/// How much of a pool a pass reads.
+#[derive(Clone, Copy)]
+struct Reach {
+    /// The number of requests of each line.
+    depth: usize,
+    /// Whether the grants of sets are read one by one.
+    has_all_grants: bool,
 }
 
 impl PoolQueue {
-    /// Reads all allocations of a pool.
-    #[must_use]
-    pub fn of(state: &State, pool: &Name) -> Self {
-        let mut queue = Self::default();
-        for (key, record) in state.range(&KeyRange::of_pool(pool)) {
-            key.as_allocation()
-                .iter()
-                .for_each(|id| queue.note(id, None, Allocation::of(&record.value)));
-        }
-        queue
-    }
-
-    /// Follows the change of an allocation.
-    pub fn note(
-        &mut self,
-        id: &AllocationId,
-        before: Option<&Allocation>,
-        after: Option<&Allocation>,
-    ) {
-        let is_queued = |it: &Allocation| {
-            it.state == AllocationState::Waiting && matches!(it.holder, Holder::Session(_))
-        };
-        self.others.remove(id);
-        if let Some(AllocationState::Revoking { why, .. }) = after.map(|it| &it.state) {
-            self.claimants.insert(why.request.clone());
-        }
-        if let Some(it) = before.filter(|it| is_queued(it))
-            && let Some(queue) = self.tenants.get_mut(&it.tenant)
-        {
-            if let Entry::Occupied(mut places) = queue.by_resources.entry(resources(it)) {
-                places.get_mut().remove(&place(id, it));
-                if places.get().is_empty() {
-                    places.remove();
-                }
-            }
-            let shape = shape(it);
-            if let Some(count) = queue.shapes.remove(&shape).filter(|count| *count > 1) {
-                queue.shapes.insert(shape, count - 1);
-            }
-            if queue.by_resources.is_empty() {
-                self.tenants.remove(&it.tenant);
-            }
-        }
-        match after {
-            Some(it) if is_queued(it) => {
-                let queue = self.tenants.entry(it.tenant.clone()).or_default();
-                queue.by_resources.entry(resources(it)).or_default().insert(place(id, it));
-                *queue.shapes.entry(shape(it)).or_default() += 1;
-            }
-            Some(_) => _ = self.others.insert(id.clone()),
-            None => {}
-        }
-    }
-
-    /// Returns whether the pool has no allocations.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.tenants.is_empty() && self.others.is_empty()
-    }
-
     /// Decides on the pool, whose changes up to `state` it must have followed.
     ///
     /// # Errors
@@ -144,99 +98,210 @@ impl PoolQueue {
         let Some(pool) = state.pool(name) else { return Ok(PoolDecision::default()) };
         self.service.advance(now_ms);
         self.claimants.retain(|id| state.allocation(id).is_some_and(|it| it.grant().is_none()));
-        let mut depth = DEPTH;
+
+        // Grants return in a pass of their own, so that the next decision sees the freed resources.
+        let mut takers = Takers::new(state, now_ms);
+        let returned = self.unusable_grants(state, &mut takers);
+        if !returned.is_empty() {
+            return Ok(PoolDecision { returned, ..PoolDecision::default() });
+        }
+
+        let candidates = self.candidates(state, &mut takers);
+        let mut reach =
+            Reach { depth: DEPTH, has_all_grants: !removed_units(state, name).is_empty() };
         loop {
-            let mut claims = self.claims(state, (name, pool), depth);
+            let mut claims = self.claims(state, (name, pool), &candidates, reach, &mut takers);
             let (plan, restored) = claims.allocate(self.service.totals(), now_ms)?;
-            if !self.tenants.iter().any(|(tenant, queue)| {
-                queue.first_beyond(depth).is_some_and(|unseen| {
-                    is_overtaken(tenant, unseen, &claims, &plan)
-                        || queue.has_more(tenant, pool, &claims, &plan)
-                })
-            }) {
-                self.service.record(&claims.pool, claims.requests(), &plan);
-                return Ok(PoolDecision {
-                    justification: justification(&plan),
-                    ..claims.decision(&plan, &restored)
-                });
+            if !reach.has_all_grants && !self.summed.is_empty() && claims.seeks_victims(&plan) {
+                reach.has_all_grants = true;
+                continue;
             }
-            depth = depth.saturating_mul(DEPTH);
+
+            // If the workers are full, the next pass begins with fewer lines. So this one need not look further.
+            let postponed = claims.without_workers(&plan, &mut takers);
+            if postponed.is_empty() && candidates.has_more(reach.depth, pool, &claims, &plan) {
+                reach.depth = reach.depth.saturating_mul(DEPTH);
+                continue;
+            }
+
+            self.service.record(&claims.pool, claims.requests(), &plan);
+            return Ok(PoolDecision {
+                justification: justification(&plan),
+                next_ms: takers.next_ms,
+                ..claims.decision(&plan, &restored, &postponed)
+            });
         }
     }
 
-    /// Collects all grants, and each tenant's first `depth` requests for each set of resources.
+    /// Returns the grants that go back to the queue, and shows `takers` the others whose partitions have no owner.
+    fn unusable_grants(
+        &self,
+        state: &State,
+        takers: &mut Takers<'_>,
+    ) -> Vec<(AllocationId, Epoch)> {
+        let mut unusable = Vec::new();
+        if state.level() < WITH_NEEDS {
+            return unusable;
+        }
+
+        for id in &self.unowned {
+            let allocation = &self.entries[id].allocation;
+            let Some((partition, grant)) = holder(allocation).zip(allocation.grant()) else {
+                continue;
+            };
+            if network_of(state, allocation).is_none()
+                && (is_queued(state, partition) || !takers.keeps(partition))
+            {
+                unusable.push((id.clone(), grant.epoch));
+            }
+        }
+
+        // Apply returns a whole network for one of its grants.
+        let mut networks = BTreeMap::new();
+        let mut incomplete = BTreeSet::new();
+        for id in &self.listed {
+            let allocation = &self.entries[id].allocation;
+            let Some(network) = network_of(state, allocation) else { continue };
+            match allocation.state {
+                AllocationState::Granted(grant) => _ = networks.insert(network, (id, grant.epoch)),
+                AllocationState::Waiting => _ = incomplete.insert(network),
+                _ => {}
+            }
+        }
+        for (network, (id, epoch)) in networks {
+            let never_fits =
+                incomplete.contains(network) && Excess::of_network(state, network).is_some();
+            if never_fits || !takers.keeps_network(network) {
+                unusable.push((id.clone(), epoch));
+            }
+        }
+        unusable
+    }
+
+    fn candidates(&self, state: &State, takers: &mut Takers<'_>) -> Candidates<'_> {
+        // A partition that is pinned alone may have a worker although the others of its line have none.
+        let pinned: BTreeSet<&PartitionId> = alone(state).map(|(_, id)| id).collect();
+        let mut lines = Vec::new();
+        let mut closed = BTreeSet::new();
+        for (key, line) in &self.lines {
+            let ids = line.places.iter().map(|(_, id)| id);
+            let mut partitions = ids.filter_map(|id| holder(&self.entries[id].allocation));
+            if key.partitions.is_none()
+                || partitions.find(|id| !pinned.contains(id)).is_some_and(|id| takers.can_take(id))
+            {
+                lines.push((&**key, line));
+            } else {
+                closed.insert(key);
+            }
+        }
+
+        let mut singles = Vec::new();
+        for partition in pinned {
+            for id in state.required_by(partition) {
+                if let Some(Filing::Queued(key)) = self.entries.get(id).map(|entry| &entry.filing)
+                    && closed.contains(key)
+                    && takers.can_take(partition)
+                {
+                    singles.push(id.clone());
+                }
+            }
+        }
+        Candidates { lines, singles }
+    }
+
+    /// Collects all grants, and the first requests of each line.
     fn claims<'a>(
         &self,
         state: &'a State,
         (name, pool): (&Name, &Pool),
-        depth: usize,
+        candidates: &Candidates<'_>,
+        reach: Reach,
+        takers: &mut Takers<'a>,
     ) -> Claims<'a> {
-        let queues = self.tenants.values().flat_map(|queue| queue.by_resources.values());
-        let queued = queues.flat_map(|places| places.iter().take(depth));
-        let ids =
-            queued.map(|(_, number)| AllocationId { pool: name.clone(), number: *number, part: 0 });
-        let mut claims = Claims::of(state, name, pool, self.others.iter().cloned().chain(ids));
+        let queued =
+            candidates.lines.iter().flat_map(|(_, line)| line.places.iter().take(reach.depth));
+        let mut ids: Vec<&AllocationId> = queued.map(|(_, id)| id).collect();
+        ids.extend(&candidates.singles);
+        // The allocator orders the requests of one revision by their position.
+        ids.sort_unstable();
+
+        let mut claims = Claims::new(state, name, pool);
+        for (tenant, summed) in &self.summed {
+            match reach.has_all_grants {
+                true => ids.extend(&summed.ids),
+                false => claims.add_sum(tenant, &summed.amount),
+            }
+        }
+        claims.add_all(self.listed.iter().chain(ids), takers);
         claims.mark_claimants(&self.claimants);
         claims
     }
 }
 
-impl TenantQueue {
-    /// Returns the first request that a pass of this depth does not consider.
-    fn first_beyond(&self, depth: usize) -> Option<Place> {
-        self.by_resources.values().filter_map(|places| places.iter().nth(depth)).min().copied()
-    }
-
-    /// Returns whether a request behind those that `plan` has considered might be granted, or preempt.
+impl Candidates<'_> {
+    /// Returns whether a request that a pass of this depth has not considered might be granted, or preempt.
     fn has_more(
         &self,
-        tenant: &Name,
+        depth: usize,
         pool: &Pool,
         claims: &Claims<'_>,
         plan: &AllocationPlan,
     ) -> bool {
-        let left = plan.waiting.iter().filter(|it| {
-            it.tenant == *tenant && !matches!(it.reason, WaitReason::AwaitsRevocation { .. })
-        });
-        let refused: BTreeSet<Shape> = left
-            .filter_map(|it| claims.members(it.request.0).first())
-            .map(|(_, it)| shape(it))
-            .collect();
-        let used = plan.shares.iter().find(|it| it.tenant == *tenant).map(|it| &it.after);
-        let Some((entitled, used)) =
-            tenant_of(pool, tenant).zip(used).filter(|_| !refused.is_empty())
-        else {
-            return true;
-        };
-        let after = |(resource, amount): &(Name, u64)| used.get(resource).saturating_add(*amount);
-        let fits = |it: &(Name, u64)| {
-            it.1 <= plan.free.get(&it.0)
-                && entitled.limit.get(&it.0).is_none_or(|most| after(it) <= *most)
-        };
-        let is_guaranteed = |it: &(Name, u64)| after(it) <= entitled.guarantee.get(&it.0);
-        self.shapes.keys().any(|shape| {
-            (shape.iter().all(fits) || shape.iter().any(is_guaranteed)) && !refused.contains(shape)
+        self.lines.chunk_by(|a, b| a.0.tenant == b.0.tenant).any(|lines| {
+            let tenant = &lines[0].0.tenant;
+            let unseen = lines.iter().filter_map(|(_, line)| line.places.iter().nth(depth)).min();
+            let Some(unseen) = unseen else { return false };
+
+            let grants = plan.grants.iter().filter(|grant| grant.tenant == *tenant);
+            let mut granted = grants.flat_map(|grant| claims.members(grant.request.0));
+            let shapes = lines.iter().flat_map(|(_, line)| line.shapes.keys());
+            granted.any(|(id, allocation)| place(id, allocation) > *unseen)
+                || may_succeed(shapes, tenant, pool, claims, plan)
         })
     }
 }
 
-/// Returns whether `plan` grants a request that is behind `unseen` in its tenant's queue.
-fn is_overtaken(tenant: &Name, unseen: Place, claims: &Claims<'_>, plan: &AllocationPlan) -> bool {
-    let grants = plan.grants.iter().filter(|grant| grant.tenant == *tenant);
-    let mut granted = grants.flat_map(|grant| claims.members(grant.request.0));
-    granted.any(|(id, allocation)| place(id, allocation) > unseen)
+/// Returns whether a request of a tenant for one of these amounts might be granted after `plan`, or preempt.
+fn may_succeed<'s>(
+    mut shapes: impl Iterator<Item = &'s Shape>,
+    tenant: &Name,
+    pool: &Pool,
+    claims: &Claims<'_>,
+    plan: &AllocationPlan,
+) -> bool {
+    let left = plan.waiting.iter().filter(|it| {
+        it.tenant == *tenant && !matches!(it.reason, WaitReason::AwaitsRevocation { .. })
+    });
+    let refused: BTreeSet<Shape> = left
+        .filter_map(|it| claims.members(it.request.0).first())
+        .map(|(_, it)| shape(&it.amount))
+        .collect();
+    let used = plan.shares.iter().find(|it| it.tenant == *tenant).map(|it| &it.after);
+    let Some((entitled, used)) = tenant_of(pool, tenant).zip(used).filter(|_| !refused.is_empty())
+    else {
+        return true;
+    };
+    let after = |(resource, amount): &(Name, u64)| used.get(resource).saturating_add(*amount);
+    let fits = |it: &(Name, u64)| {
+        it.1 <= plan.free.get(&it.0)
+            && entitled.limit.get(&it.0).is_none_or(|most| after(it) <= *most)
+    };
+    let is_guaranteed = |it: &(Name, u64)| after(it) <= entitled.guarantee.get(&it.0);
+    shapes.any(|shape| {
+        (shape.iter().all(fits) || shape.iter().any(is_guaranteed)) && !refused.contains(shape)
+    })
 }
 
-fn place(id: &AllocationId, allocation: &Allocation) -> Place {
-    (Reverse(allocation.priority), id.number)
+/// Returns whether a partition waits for the allocation that it requires. It cannot use one that was requested by hand then.
+fn is_queued(state: &State, partition: &PartitionId) -> bool {
+    let mut required = state.required_by(partition).filter_map(|id| state.allocation(id));
+    required.any(|allocation| allocation.grant().is_none())
 }
 
-fn resources(allocation: &Allocation) -> Vec<Name> {
-    allocation.amount.iter().map(|(name, _)| name.clone()).collect()
-}
-
-fn shape(allocation: &Allocation) -> Shape {
-    allocation.amount.iter().map(|(name, amount)| (name.clone(), amount)).collect()
+fn subtract(from: &mut Resources, amount: &Resources) {
+    for (resource, amount) in amount.iter() {
+        from.set(resource.clone(), from.get(resource).saturating_sub(amount));
+    }
 }
 
 /// Formats the number of grants per basis.

@@ -4,9 +4,14 @@
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
-use quorate_core::{AllocationId, Holder, Name, Pool, State};
+use quorate_core::{AllocationId, Name, Pool, State};
 
-use super::{PoolQueue, claims::Claims};
+use super::{
+    PoolQueue, Reach,
+    claims::{Claims, Unready},
+    queue::{Filing, holder},
+    takers::Takers,
+};
 use crate::allocate::{AllocationPlan, RequestId, WaitReason, WaitingRequest};
 
 /// A waiting allocation.
@@ -25,7 +30,12 @@ pub struct Wait {
 pub fn describe_waits(state: &State, name: &Name, now_ms: u64) -> BTreeMap<AllocationId, Wait> {
     let mut waits = BTreeMap::new();
     let Some(pool) = state.pool(name) else { return waits };
-    let mut claims = PoolQueue::of(state, name).claims(state, (name, pool), usize::MAX);
+    let queue = PoolQueue::of(state, name);
+    let mut takers = Takers::new(state, now_ms);
+    queue.unusable_grants(state, &mut takers);
+    let candidates = queue.candidates(state, &mut takers);
+    let reach = Reach { depth: usize::MAX, has_all_grants: true };
+    let mut claims = queue.claims(state, (name, pool), &candidates, reach, &mut takers);
     let Ok((plan, _)) = claims.allocate(&BTreeMap::new(), now_ms) else { return waits };
     let reasons: BTreeMap<_, _> = plan.waiting.iter().map(|it| (it.request, &it.reason)).collect();
     let mut requests: Vec<_> = claims.requests().iter().collect();
@@ -49,18 +59,35 @@ pub fn describe_waits(state: &State, name: &Name, now_ms: u64) -> BTreeMap<Alloc
                 .map(|(id, _)| (id.clone(), Wait { position, reason, message: message.clone() })),
         );
     }
-    for (id, (_, cause)) in &claims.unready {
-        let Holder::Partition(partition) = &cause.holder else { continue };
-        let (reason, message) = match cause.grant() {
-            Some(_) => (
-                "revoking",
-                format!("partition {partition} has not let go of its network's last grant"),
-            ),
-            None => ("unowned", format!("partition {partition} has no owner")),
+    for (id, unready) in &claims.unready {
+        waits.insert(id.clone(), describe_unready(unready));
+    }
+
+    // What remains are the requests of sets that no pass considers.
+    for (id, entry) in &queue.entries {
+        let Some(partition) = holder(&entry.allocation).cloned() else { continue };
+        let unready = match entry.filing {
+            Filing::Queued(_) => Unready::NoWorker(partition),
+            Filing::Parked => Unready::Releasing(partition),
+            Filing::Listed | Filing::Summed => continue,
         };
-        waits.insert(id.clone(), Wait { position: 0, reason, message });
+        waits.entry(id.clone()).or_insert_with(|| describe_unready(&unready));
     }
     waits
+}
+
+fn describe_unready(unready: &Unready) -> Wait {
+    let (reason, message) = match unready {
+        Unready::Unowned(id) => ("unowned", format!("partition {id} has no owner")),
+        Unready::Releasing(id) => {
+            ("revoking", format!("the owner of partition {id} has yet to release it"))
+        }
+        Unready::NoWorker(id) => ("no_worker", format!("no worker can take partition {id}")),
+        Unready::Unrequested(id) => {
+            ("next", format!("the request of partition {id} has yet to be made"))
+        }
+    };
+    Wait { position: 0, reason, message }
 }
 
 fn describe(

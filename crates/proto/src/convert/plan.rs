@@ -69,6 +69,7 @@ impl From<&Move> for v1::PartitionMove {
             MoveReason::Label { label } => label.clone(),
             MoveReason::Overload { resource } => resource.to_string(),
             MoveReason::AntiAffinity { group } => group.to_string(),
+            MoveReason::Reserved { partition } => partition.to_string(),
             _ => String::new(),
         };
         Self {
@@ -101,6 +102,9 @@ impl TryFrom<v1::PartitionMove> for Move {
             }
             v1::MoveReason::AntiAffinity => {
                 MoveReason::AntiAffinity { group: name(&one.subject, "subject")? }
+            }
+            v1::MoveReason::Reserved => {
+                MoveReason::Reserved { partition: partition_id(&one.subject, "subject")? }
             }
             v1::MoveReason::Balance => MoveReason::Balance,
             v1::MoveReason::Traffic => MoveReason::Traffic,
@@ -150,7 +154,9 @@ impl From<&Obstacle> for v1::Blocked {
             _ => (String::new(), 0),
         };
         let partition = match blocked {
-            Obstacle::AntiAffinity { partition, .. } => partition.to_string(),
+            Obstacle::AntiAffinity { partition, .. } | Obstacle::Reserved { partition } => {
+                partition.to_string()
+            }
             _ => String::new(),
         };
         Self { rule: blocked.number(), subject, amount, text: blocked.to_string(), partition }
@@ -167,6 +173,10 @@ impl TryFrom<v1::Blocked> for Obstacle {
             v1::BlockedRule::NoWorker => Self::NoWorker,
             v1::BlockedRule::NotActive => Self::NotActive,
             v1::BlockedRule::Label => Self::Label { label: blocked.subject },
+            v1::BlockedRule::Reserved => {
+                Self::Reserved { partition: partition_id(&blocked.partition, "partition")? }
+            }
+            v1::BlockedRule::Pool => Self::Pool { reason: blocked.text },
             v1::BlockedRule::Full => Self::Full { partitions_max: blocked.amount },
             v1::BlockedRule::Capacity => {
                 let resource = name(&blocked.subject, "subject")?;

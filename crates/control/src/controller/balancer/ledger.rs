@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
-    Kind, Name, Partition, PartitionId, PartitionState, Revision, State,
+    Key, Kind, Name, Partition, PartitionId, PartitionState, Revision, State,
     internal::{policy, replicas::standbys_of, timing::PATIENCE_MS},
     registry::plan::counts_on,
 };
@@ -74,7 +74,10 @@ impl Ledger {
         let Some(changes) = changes::since(state, ledger.seen) else { return rebuilt(ledger.hot) };
         // These are most of the changes, and no view reads them.
         let is_read = |kind| !matches!(kind, Kind::Entry | Kind::ConnectionStatus | Kind::Link);
-        let changed: BTreeSet<_> = changes.map(|it| it.key).filter(|it| is_read(it.kind)).collect();
+        let recleared: Vec<Key> =
+            changes::recleared(state, ledger.seen).iter().map(Key::partition).collect();
+        let changed = changes.map(|it| it.key).filter(|it| is_read(it.kind));
+        let changed: BTreeSet<_> = changed.chain(&recleared).collect();
         if !ledger.view.follow(state, changed.iter().copied()) {
             return rebuilt(ledger.hot);
         }
@@ -91,7 +94,9 @@ impl Ledger {
         let affects_view =
             |kind| matches!(kind, Kind::Set | Kind::Network | Kind::Role | Kind::Account);
         let changes = changes::since(state, since).filter(|_| self.seen == since);
-        if changes.is_some_and(|mut all| !all.any(|it| affects_view(it.key.kind))) {
+        if changes.is_some_and(|mut all| !all.any(|it| affects_view(it.key.kind)))
+            && changes::recleared(state, since).is_empty()
+        {
             self.seen = state.revision();
         }
     }

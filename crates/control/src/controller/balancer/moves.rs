@@ -78,9 +78,10 @@ fn describe_move(plan: &Plan, one: &Move) -> String {
 fn cause(reason: &MoveReason) -> Option<MoveCause> {
     Some(match reason {
         MoveReason::Evacuate(_) => MoveCause::Evacuate,
-        MoveReason::Label { .. } | MoveReason::AntiAffinity { .. } | MoveReason::Link(_) => {
-            MoveCause::Placement
-        }
+        MoveReason::Label { .. }
+        | MoveReason::AntiAffinity { .. }
+        | MoveReason::Reserved { .. }
+        | MoveReason::Link(_) => MoveCause::Placement,
         MoveReason::Overload { .. } => MoveCause::Overload,
         MoveReason::Balance => MoveCause::Balance,
         MoveReason::Traffic => MoveCause::Traffic,

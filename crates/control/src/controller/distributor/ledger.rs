@@ -12,6 +12,7 @@ use quorate_core::{
     internal::{
         is_evicted,
         lease::{ALLOWANCE_MS, awaits_holder},
+        policy,
     },
 };
 use quorate_plan::{
@@ -34,6 +35,10 @@ pub(super) struct Ledger {
     revoking: BTreeSet<(u64, AllocationId)>,
     /// The idle grants of each pool.
     idle: BTreeMap<Name, Idle>,
+    /// When each pool is due although nothing changes: a restart grace ends then.
+    due_ms: BTreeMap<Name, u64>,
+    /// The digest of the policy records. Pins and holds take no revision.
+    policies: u64,
 }
 
 /// The idle grants of one pool. The allocation number identifies them, because all were requested
@@ -71,6 +76,8 @@ impl Ledger {
             queues: BTreeMap::new(),
             revoking: BTreeSet::new(),
             idle: BTreeMap::new(),
+            due_ms: BTreeMap::new(),
+            policies: policy::digest(state),
         };
         for kind in [Kind::Pool, Kind::Allocation] {
             for (key, record) in state.records_of(kind) {
@@ -88,9 +95,17 @@ impl Ledger {
             *self = Self::of(state, now_ms);
             return;
         };
+        let policies = policy::digest(state);
+        let mut has_new_room = std::mem::replace(&mut self.policies, policies) != policies;
         for Changed { key, before, after, time_ms } in changes {
             self.add(state, key, before, after, time_ms);
+            has_new_room |= concerns_room(key);
         }
+        if has_new_room {
+            let pools = self.queues.iter().filter(|(_, queue)| queue.depends_on_workers());
+            self.dirty.extend(pools.map(|(pool, _)| pool.clone()));
+        }
+        self.dirty.extend(self.due_ms.extract_if(.., |_, ms| *ms <= now_ms).map(|(pool, _)| pool));
         self.seen = state.revision();
         self.drop_enforced(state);
     }
@@ -112,9 +127,11 @@ impl Ledger {
         pool: &Name,
         now_ms: u64,
     ) -> Result<PoolDecision, AllocationError> {
-        self.queues
-            .get_mut(pool)
-            .map_or_else(|| Ok(PoolDecision::default()), |it| it.decide(state, pool, now_ms))
+        self.due_ms.remove(pool);
+        let Some(queue) = self.queues.get_mut(pool) else { return Ok(PoolDecision::default()) };
+        let decision = queue.decide(state, pool, now_ms)?;
+        self.due_ms.extend(decision.next_ms.map(|at_ms| (pool.clone(), at_ms)));
+        Ok(decision)
     }
 
     /// Returns whether a pool is dirty or a grant has expired.
@@ -163,7 +180,7 @@ impl Ledger {
         let idle = self.idle.iter().filter_map(|(pool, idle)| {
             Some(idle.order.first()?.0.saturating_add(idle_timeout(state, pool)?))
         });
-        idle.chain(over).min()
+        idle.chain(over).chain(self.due_ms.values().copied()).min()
     }
 
     fn add(
@@ -180,17 +197,29 @@ impl Ledger {
             Kind::PoolUnits => self.dirty.extend(key.id::<PoolUnits>()),
             Kind::Allocation => self.allocation(state, key, before, after, time_ms),
             Kind::Load => self.load(state, key, after, time_ms),
-            // A partition's allocations become grantable once it has an owner.
-            Kind::Partition => {
-                let id = key.as_partition();
-                let held = id.iter().flat_map(|id| state.allocations_of(id));
-                self.dirty.extend(held.map(|id| id.pool.clone()));
-            }
+            Kind::Partition => self.partition(state, key),
             // `wait_for_grant` may have changed.
             Kind::Entry if changes::is_options(key) => {
                 self.dirty.extend(state.pools_named().cloned())
             }
             _ => {}
+        }
+    }
+
+    fn partition(&mut self, state: &State, key: &Key) {
+        let Some(partition) = key.as_partition() else { return };
+        for id in state.allocations_of(&partition) {
+            self.note(state, id);
+        }
+        // A network depends on the workers of all its partitions, including those that take nothing from the pool.
+        self.dirty.extend(changes::pool_of_network(state, &partition.network).cloned());
+    }
+
+    fn note(&mut self, state: &State, id: &AllocationId) {
+        let queue = self.queues.entry(id.pool.clone()).or_default();
+        queue.note(state, id);
+        if queue.is_empty() {
+            self.queues.remove(&id.pool);
         }
     }
 
@@ -220,22 +249,26 @@ impl Ledger {
             self.revoking.remove(&(until_ms.saturating_add(ALLOWANCE_MS), id.clone()));
             self.dirty.insert(id.pool.clone());
         }
-        let queue = self.queues.entry(id.pool.clone()).or_default();
-        queue.note(&id, before.and_then(Allocation::of), after.and_then(Allocation::of));
-        if queue.is_empty() {
-            self.queues.remove(&id.pool);
-        }
+        self.note(state, &id);
         match state_of(after) {
             Some(AllocationState::Granted(_)) => {
-                // A resized grant may have freed capacity, and a new one may have made a revocation needless.
-                if matches!(state_of(before), Some(AllocationState::Granted(_)))
+                // A resized grant may have freed capacity, and a new one may have made a revocation needless. One to a partition
+                // has taken room on the workers, which other requests may have counted on.
+                let amount =
+                    |record: Option<&Record>| Some(Allocation::of(record?)?.amount.clone());
+                let was_granted = matches!(state_of(before), Some(AllocationState::Granted(_)));
+                if was_granted && amount(before) != amount(after)
+                    || self.queues.get(&id.pool).is_some_and(PoolQueue::depends_on_workers)
                     || self.revoking.iter().any(|(_, it)| it.pool == id.pool)
                 {
                     self.dirty.insert(id.pool.clone());
                 }
                 self.unused(state, &id, time_ms);
             }
-            Some(AllocationState::Revoking { until_ms, .. }) => {
+            Some(AllocationState::Revoking { until_ms, why, .. }) => {
+                if let Some(queue) = self.queues.get_mut(&id.pool) {
+                    queue.note_claimant(&why.request);
+                }
                 let allowance_ms = if awaits_holder(state, &id) { ALLOWANCE_MS } else { 0 };
                 self.revoking.insert((until_ms.saturating_add(allowance_ms), id.clone()));
                 self.unused(state, &id, time_ms);
@@ -277,6 +310,12 @@ impl Ledger {
             }
         }
     }
+}
+
+/// Returns whether a record decides which worker can take a partition.
+fn concerns_room(key: &Key) -> bool {
+    use Kind::{Account, Network, Partition, Role, Set, Setting, Worker};
+    matches!(key.kind, Worker | Partition | Set | Network | Setting | Role | Account)
 }
 
 /// Returns the end of an allocation's current grant. The holder of an overdue lease is evicted only once.

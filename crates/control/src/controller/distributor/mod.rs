@@ -4,7 +4,7 @@
 //! ```text
 //! newest state --> ledger (which pools changed, what ends now) --> PoolQueue::decide (pure)
 //!      |                          |                                        |
-//!      |                   EndAllocations                GrantAllocations, RevokeAllocations
+//!      |                   EndAllocations                GrantAllocations, RevokeAllocations, Return
 //!      |
 //!      +--------> requirements (which partitions do not have what they require) --> RequireAllocations
 //! ```
@@ -13,11 +13,12 @@
 //! nothing. Apply validates capacity and limits again, so a stale decision may grant less but never
 //! too much.
 //!
-//! If a network's policy names a pool, apply creates one allocation per partition for the resources
-//! it needs. This controller tells apply for which partitions.
+//! If a set or network names a pool, apply creates one allocation per partition for the resources it needs. This controller tells
+//! apply for which partitions, also when their needs have changed. The scheduler assigns a partition once its allocation is
+//! granted. A grant returns to the queue when no worker can take its partition.
 //!
-//! Limitation: if apply skips an allocation because the partition's owner is at its record limit or
-//! the pool at its allocation limit, it is not retried until something in the pool changes.
+//! Limitation: if apply skips a raw request because the partition's owner is at its record limit, it is not retried until a
+//! worker, a partition or the pool changes.
 
 mod ledger;
 mod requirements;
@@ -40,7 +41,7 @@ use crate::activity::{ControllerName, HoldReason};
 
 /// Maximum number of allocations, or partitions, in one command.
 const BATCH_MAX: usize = 1_000;
-/// Number of records that change when an allocation ends: the allocation and its load record.
+/// Number of records that change when an allocation ends: the allocation and its load record. A batch that is too large is halved.
 const CHANGES_OF_END: usize = 2;
 /// Number of records that change with a partition's requirement: the old allocation and its load
 /// record are deleted, and a new allocation is created.
@@ -110,7 +111,10 @@ impl Controller for Distributor {
 
         for pool in ledger.take_dirty(POOLS_MAX) {
             match ledger.decide(state, &pool, now_ms) {
-                Ok(PoolDecision { grants, justification, revocations, restored }) => {
+                Ok(PoolDecision {
+                    grants, justification, revocations, restored, returned, ..
+                }) => {
+                    acts.extend(returned.chunks(batch).map(|some| requeue(&pool, some)));
                     let grants = grants.chunks(batch);
                     acts.extend(grants.map(|ids| grant(&pool, ids, &justification)));
                     acts.extend(revocations.chunks(batch).map(|some| revoke(&pool, some)));
@@ -147,7 +151,7 @@ impl Controller for Distributor {
             (Command::RevokeAllocations { revocations }, _) => {
                 revocations.first().into_iter().for_each(|it| ledger.mark_dirty(&it.id.pool));
             }
-            (Command::Pool(PoolCommand::Restore(grants)), _) => {
+            (Command::Pool(PoolCommand::Restore(grants) | PoolCommand::Return(grants)), _) => {
                 grants.first().into_iter().for_each(|(id, _)| ledger.mark_dirty(&id.pool));
             }
             _ => {}
@@ -191,6 +195,12 @@ fn restore(pool: &Name, grants: &[(AllocationId, Epoch)]) -> Action {
     let command = Command::Pool(PoolCommand::Restore(grants.to_vec()));
     let reason = format!("pool {pool}: {} revoked allocations are no longer needed", grants.len());
     Action { command, reason, tally: ActionCount::Planned(Vec::new()) }
+}
+
+fn requeue(pool: &Name, grants: &[(AllocationId, Epoch)]) -> Action {
+    let command = Command::Pool(PoolCommand::Return(grants.to_vec()));
+    let reason = format!("pool {pool}: the partitions of {} grants cannot run", grants.len());
+    Action { command, reason, tally: ActionCount::Changes("ended") }
 }
 
 /// Builds the command that makes apply update the required allocations of `partitions`.

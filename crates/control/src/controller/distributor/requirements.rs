@@ -1,4 +1,4 @@
-//! Tracks the partitions whose pool requirements are unmet. Pure.
+//! Tracks the partitions whose records or allocations do not match their needs. Pure.
 //!
 //! Updated incrementally like the ledger, so that the cost of a reconcile pass depends only on the
 //! changes. It can be rebuilt entirely from the state: if all requirements are met, a new leader
@@ -14,8 +14,8 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
-    AllocationStatus, Holder, Key, KeyRange, Kind, Name, Network, PartitionId, Record, Revision,
-    State,
+    AllocationStatus, Holder, Holding, Key, KeyRange, Kind, Name, Network, PartitionId,
+    PartitionNeeds, Record, Revision, Set, State,
 };
 
 use crate::controller::changes::{self, Changed};
@@ -35,7 +35,7 @@ pub(super) struct Requirements {
 }
 
 impl Requirements {
-    /// Builds the index by scanning all networks that name a pool and all allocations of partitions.
+    /// Builds the index by scanning all sets, the networks that name a pool, and all allocations of partitions.
     pub(super) fn of(state: &State) -> Self {
         let mut all = Self {
             seen: state.revision(),
@@ -43,8 +43,11 @@ impl Requirements {
             tried: BTreeMap::new(),
             refused: BTreeSet::new(),
         };
-        for network in state.pools_named().flat_map(|pool| state.networks_of(pool)) {
-            all.recheck_network(state, network);
+        let pooled = state.pools_named().flat_map(|pool| state.networks_of(pool)).cloned();
+        let names: BTreeSet<Name> =
+            state.all::<Set>().map(|(name, _)| name).chain(pooled).collect();
+        for name in &names {
+            all.recheck_network(state, name);
         }
         for (_, record) in state.records_of(Kind::Allocation) {
             held_by(Some(&record.value)).iter().for_each(|id| all.recheck(state, id));
@@ -59,13 +62,13 @@ impl Requirements {
             *self = Self::of(state);
             return;
         };
-        for Changed { key, before, after, .. } in changes {
+        for change in changes {
             // Any network may have lost or regained a pool.
-            if matches!(key.kind, Kind::Role | Kind::Account) {
+            if matches!(change.key.kind, Kind::Role | Kind::Account) {
                 *self = Self::of(state);
                 return;
             }
-            self.changed(state, key, before, after);
+            self.changed(state, &change);
         }
         self.seen = state.revision();
         self.try_again(state);
@@ -109,24 +112,22 @@ impl Requirements {
         }
     }
 
-    fn changed(
-        &mut self,
-        state: &State,
-        key: &Key,
-        before: Option<&Record>,
-        after: Option<&Record>,
-    ) {
+    fn changed(&mut self, state: &State, change: &Changed<'_>) {
+        let Changed { key, before, after, .. } = *change;
         match key.kind {
-            Kind::Partition => {
-                key.as_partition().iter().for_each(|id| self.recheck(state, id));
+            Kind::Partition | Kind::PartitionNeeds | Kind::Holding => {
+                let id = key.as_partition().or_else(|| key.id::<PartitionNeeds>());
+                id.or_else(|| key.id::<Holding>()).iter().for_each(|id| self.recheck(state, id));
+            }
+            Kind::Set => key.id::<Set>().iter().for_each(|name| self.recheck_network(state, name)),
+            Kind::Pool => {
+                let Some(pool) = change.reshaped_pool() else { return };
+                state.networks_of(&pool).for_each(|name| self.recheck_network(state, name));
             }
             Kind::Network if source(before) != source(after) => {
                 key.id::<Network>().iter().for_each(|name| self.recheck_network(state, name));
             }
-            Kind::Allocation => {
-                let ids = [before, after].map(held_by);
-                ids.into_iter().flatten().for_each(|id| self.recheck(state, id));
-            }
+            Kind::Allocation => change.holder().iter().for_each(|id| self.recheck(state, id)),
             Kind::AllocationStatus => {
                 let found =
                     key.id::<AllocationStatus>().and_then(|id| state.get(&Key::allocation(&id)));

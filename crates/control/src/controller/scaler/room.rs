@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, fmt};
 
 use quorate_core::{
-    AllocationState, Key, Kind, Name, PartitionId, Pool, Record, RecordValue as _, Resources,
-    State, Worker, internal::lease::units_of,
+    AllocationState, Kind, Name, PartitionId, Pool, Record, Requirement, Resources, State, Worker,
+    internal::lease::units_of,
 };
 
 /// A provider of the resources that additional instances need.
@@ -12,7 +12,7 @@ use quorate_core::{
 pub(super) enum Source {
     /// A worker. Resources that it does not declare are unlimited.
     Worker(Name),
-    /// A pool. Resources that it does not list are unavailable.
+    /// A pool. Resources that it does not list come from the worker.
     Pool(Name),
     /// A pool and one of its tenants, which may have a limit.
     Tenant(Name, Name),
@@ -91,8 +91,8 @@ impl SpareCapacity {
             for (resource, need) in needs.iter().filter(|(_, need)| *need > 0) {
                 let left = self.0.get(source).and_then(|left| left.get(resource).copied());
                 let left = match source {
-                    Source::Worker(_) | Source::Tenant(..) => left.unwrap_or(i128::MAX),
-                    Source::Pool(_) | Source::Owing(_) => left.unwrap_or(0),
+                    Source::Owing(_) => 0,
+                    _ => left.unwrap_or(i128::MAX),
                 };
                 let fits = (left / i128::from(need)).max(0);
                 let fits = u32::try_from(fits).unwrap_or(u32::MAX);
@@ -149,16 +149,13 @@ fn has_starving(state: &State, name: &Name, pool: &Pool) -> bool {
 /// Returns the sources that must have capacity for more instances in a partition.
 pub(super) fn sources(state: &State, partition: &PartitionId, owner: Option<&Name>) -> Vec<Source> {
     let mut sources: Vec<Source> = owner.cloned().map(Source::Worker).into_iter().collect();
-    let network = state.get(&Key::network(&partition.network));
-    let network = network.and_then(|it| quorate_core::Network::of(&it.value));
-    let from = network.and_then(|network| network.spec.policy.source());
-    if let Some((pool, tenant)) = from {
+    if let Some(Requirement { pool, tenant, .. }) = state.requirement(partition) {
         let mut required = state.required_by(partition).filter_map(|id| state.allocation(id));
         if required.any(|it| matches!(it.state, AllocationState::Granted(_))) {
             sources.push(Source::Pool(pool.clone()));
-            sources.push(Source::Tenant(pool.clone(), tenant.clone()));
+            sources.push(Source::Tenant(pool, tenant));
         } else {
-            sources.push(Source::Owing(pool.clone()));
+            sources.push(Source::Owing(pool));
         }
     }
     sources

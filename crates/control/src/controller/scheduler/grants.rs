@@ -9,11 +9,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_core::{
     Grant, Key, KeyRange, Kind, Name, Owner, Partition, PartitionId, PartitionState, Record,
     Revision, SessionId, State, Worker, WorkerState,
-    internal::{policy, replicas::last_copy, room::Room},
+    internal::{
+        needs::{Clearance, WITH_NEEDS},
+        policy,
+        replicas::last_copy,
+        room::Room,
+    },
 };
 use quorate_plan::{
     cluster::{Candidate, ClusterView, Wish},
-    internal::{Holds, grant_within},
+    internal::{Holds, grant_within, place_together},
 };
 
 use crate::controller::{
@@ -26,7 +31,7 @@ use crate::controller::{
 pub(super) struct Ledger {
     /// The last revision included in the index.
     seen: Revision,
-    /// The partitions without an owner.
+    /// The partitions without an owner, except those that wait for a pool.
     waiting: BTreeMap<PartitionId, Wish>,
     /// The partitions that were removed and added again, and still have their former owners. Those need not be avoided.
     returning: BTreeSet<PartitionId>,
@@ -80,6 +85,8 @@ impl Ledger {
         }
         let removed = policy::active(state).filter(|(_, facts)| facts.must_release);
         ledger.returning = removed.map(|(id, _)| id.clone()).collect();
+        let mut clearance = Clearance::of(state);
+        ledger.waiting.retain(|id, _| clearance.awaited(id).is_none());
         ledger
     }
 
@@ -90,11 +97,30 @@ impl Ledger {
             *self = Self::of(state);
             return;
         };
+        let mut changed = changes::recleared(state, self.seen);
         for Changed { key, before, after, .. } in changes {
             self.add(key, before, after);
+            changed.extend(key.as_partition().filter(|id| self.waiting.contains_key(id)));
         }
+        self.follow_clearance(state, changed);
         self.view.follow(state);
         self.seen = state.revision();
+    }
+
+    /// Makes those of `ids` wait for a worker that are unowned and may be assigned, and no others.
+    fn follow_clearance(&mut self, state: &State, ids: BTreeSet<PartitionId>) {
+        let mut clearance = Clearance::of(state);
+        for id in ids {
+            let unowned = state.partition(&id).filter(|it| it.state == PartitionState::Unassigned);
+            match unowned.filter(|_| clearance.awaited(&id).is_none()) {
+                None => _ = self.waiting.remove(&id),
+                Some(partition) => {
+                    self.tried = None;
+                    let wish = || Wish { target: partition.target.clone(), avoid: None };
+                    self.waiting.entry(id).or_insert_with(wish);
+                }
+            }
+        }
     }
 
     /// Returns whether a partition is unassigned and a worker may accept it.
@@ -142,10 +168,11 @@ impl Ledger {
             self.waiting.keys().take_while(|_| has_copies).filter_map(|id| {
                 Some(Grant { owner: last_copy(state, id)?, partition: id.clone() })
             });
-        let grants: Vec<_> = rescued
+        let mut grants: Vec<_> = rescued
             .chain(grant_within(view, state, (&self.waiting, &candidates), &holds))
             .chain(returns(state, self.waiting.keys()))
             .collect();
+        self.keep_networks_whole(state, &holds, &candidates, &mut grants);
         self.tried = None;
         if grants.is_empty() {
             let bytes = self.bytes_wanted(state);
@@ -158,6 +185,46 @@ impl Ledger {
             });
         }
         grants
+    }
+
+    /// Drops the grants of each network with a pool that would get only some of its owners.
+    ///
+    /// Placement spreads partitions, and so can miss a tight fit that the pool has counted on. If nothing else is to be granted,
+    /// such a network is placed in the way that the pool has found.
+    fn keep_networks_whole(
+        &self,
+        state: &State,
+        holds: &Holds,
+        candidates: &BTreeMap<Name, Candidate>,
+        grants: &mut Vec<Grant>,
+    ) {
+        let mut incomplete = Vec::new();
+        let pooled = state.pools_named().flat_map(|pool| state.networks_of(pool));
+        for network in pooled.filter(|name| is_assigned_together(state, name)) {
+            let waiting = self.waiting.range(PartitionId::new(network.clone(), 0)..);
+            let waiting = waiting.map(|(id, _)| id).take_while(|id| id.network == *network);
+            let ids: Vec<_> = waiting.filter(|id| !holds.held.contains_key(id)).cloned().collect();
+            if ids.is_empty() {
+                continue;
+            }
+
+            let placed: BTreeSet<&PartitionId> = grants.iter().map(|it| &it.partition).collect();
+            if !ids.iter().all(|id| placed.contains(id)) {
+                grants.retain(|grant| grant.partition.network != *network);
+                incomplete.push(ids);
+            }
+        }
+
+        let grant = |(partition, worker): (PartitionId, Name)| {
+            let session = candidates.get(&worker)?.session;
+            Some(Grant { partition, owner: Owner { worker, session } })
+        };
+        let packed = |ids: &Vec<PartitionId>| -> Option<Vec<Grant>> {
+            place_together(state, ids)?.into_iter().map(grant).collect()
+        };
+        if grants.is_empty() {
+            grants.extend(incomplete.iter().find_map(packed).unwrap_or_default());
+        }
     }
 
     /// Returns when a hold may end although the state does not change.
@@ -253,10 +320,15 @@ impl Ledger {
         match after.filter(|partition| partition.state == PartitionState::Unassigned) {
             None => _ = self.waiting.remove(&id),
             Some(partition) => {
+                // If it was released for new needs, its worker is as good as any.
+                let has_new_needs = before.is_some_and(|old| {
+                    old.demand != partition.demand || old.requires != partition.requires
+                });
                 let known = self.waiting.remove(&id).and_then(|wish| wish.avoid);
                 let asked = before.filter(|it| it.state == PartitionState::Releasing && !is_new);
                 // A worker that has released it in order to stop may well get it back.
                 let avoid = owner(asked).filter(|it| self.active.contains_key(it)).or(known);
+                let avoid = avoid.filter(|_| !has_new_needs);
                 self.waiting.insert(id, Wish { target: partition.target.clone(), avoid });
             }
         }
@@ -284,6 +356,10 @@ fn returns<'a>(state: &State, waiting: impl Iterator<Item = &'a PartitionId>) ->
         }
     }
     grants
+}
+
+fn is_assigned_together(state: &State, name: &Name) -> bool {
+    state.level() >= WITH_NEEDS && changes::pool_of_network(state, name).is_some()
 }
 
 /// Caps each candidate's remaining bytes at `bytes`.

@@ -20,6 +20,9 @@
 //!
 //! **One check finds room** (`core::registry::room`). A drain waits for it, and any other move without it is cancelled.
 //!
+//! **A pool's grant comes first.** A partition that needs one is unknown here until the distributor has granted it. The
+//! partitions of a network with a pool get their owners all together.
+//!
 //! **One ranking chooses workers** (`plan::cluster::rank`), for owners, standbys and detours.
 //!
 //! **Every wait ends** at a deadline or in an alert. The durations are in `core::policy::timing`.
@@ -195,8 +198,10 @@ impl Scheduler {
         };
 
         let mut has_changed = before.is_some_and(|it| it.1 != digest);
-        for key in changes.map(|it| it.key) {
-            let partition = key.as_partition();
+        for change in changes {
+            let key = change.key;
+            // A split waits for the grants of the new shards.
+            let partition = key.as_partition().or_else(|| change.holder().cloned());
             let status = || key.id::<PartitionStatus>();
             if let Some(id) = partition.or_else(status).or_else(|| key.id::<Replicas>()) {
                 self.standbys.ledger.note(id);

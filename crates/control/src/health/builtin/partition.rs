@@ -1,20 +1,10 @@
 //! Health check for unowned partitions.
 
-use std::{borrow::Cow, iter, sync::Arc};
-
 use quorate_core::{
-    Key, Kind, Partition, PartitionId, PartitionState, Record, Severity, State, Worker,
-    WorkerState,
-    dataflow::definition::Spread,
-    internal::{
-        policy::{ownership_options, serves},
-        replicas,
-        shard_set::ShardSet,
-        shell_word, unsettled,
-    },
-    registry::component::{Declarers, components, lacked_component, names_components},
+    Partition, PartitionId, PartitionState, Severity, State,
+    internal::{replicas, shard_set::ShardSet, shell_word, unsettled},
 };
-use quorate_plan::internal::Holds;
+use quorate_plan::internal::{Holds, Missing, Unowned};
 
 use super::age::Ages;
 use crate::health::check::{Finding, Findings, HealthContext};
@@ -49,10 +39,10 @@ pub(super) fn unowned(context: &HealthContext, ages: &mut Ages) -> Findings {
         }
     }
 
-    let mut declarers = None;
+    let mut unowned = None;
     findings(state, &overdue, Severity::Critical, |one| {
-        let declarers = declarers.get_or_insert_with(|| Declarers::of(state));
-        format!("it has no owner: {}", why(state, declarers, &one.id, one.partition))
+        let unowned = unowned.get_or_insert_with(|| Unowned::of(state));
+        format!("it has no owner: {}", why(unowned, &one.id))
     })
 }
 
@@ -82,59 +72,15 @@ pub(super) fn findings(
     findings
 }
 
-/// Explains why no worker can take the partition.
-fn why(
-    state: &State,
-    declarers: &Declarers<'_>,
-    id: &PartitionId,
-    partition: &Partition,
-) -> Cow<'static, str> {
-    let name = &id.network;
-    let is_set = ShardSet::get(state, name).is_some();
-    let network = state.get(&Key::network(name)).filter(|_| !is_set);
-    let mut active = state.records_of(Kind::Worker).filter_map(|(_, record)| match &record.value {
-        Record::Worker(worker) if worker.state == WorkerState::Active => Some(worker),
-        _ => None,
-    });
-    let Some(first) = active.next() else { return "no worker accepts partitions".into() };
-    let active: Vec<&Worker> = iter::once(first).chain(active).map(Arc::as_ref).collect();
-    let has_labels = |labels: &std::collections::BTreeMap<String, String>| {
-        partition.requires.iter().all(|(label, value)| labels.get(label) == Some(value))
-    };
-    let is_member = |worker: &&Worker| has_labels(&worker.labels) && serves(state, worker, name);
-    if is_set && !active.iter().any(is_member) {
-        return "no worker of its shard set accepts shards".into();
+/// Says what a partition waits for.
+fn why(unowned: &mut Unowned<'_>, id: &PartitionId) -> String {
+    let explain = || format!("`quorate partition explain {}`", shell_word(&id.to_string()));
+    match unowned.missing(id) {
+        Some(Missing::Grant(why) | Missing::Worker(why)) => why,
+        Some(Missing::Room(why)) => format!("{why}; {} shows what is missing", explain()),
+        None => format!(
+            "a worker has room for it, but may have missed its heartbeats; see {}",
+            explain()
+        ),
     }
-    if !active.iter().any(|worker| has_labels(&worker.labels)) {
-        return "no worker has the labels that it requires".into();
-    }
-    if !active.iter().any(|worker| serves(state, worker, name)) {
-        return "no worker serves its network".into();
-    }
-    if !active.iter().any(|worker| state.may_run(worker, name)) {
-        let kind = if is_set { "shard set" } else { "network" };
-        return format!("no worker's account may run its {kind}").into();
-    }
-    if let Some(Record::Network(network)) = network.map(|record| &record.value) {
-        let lacks = |worker: &&Worker| {
-            if names_components(&worker.labels) {
-                return lacked_component(&worker.labels, &network.spec, &partition.processes);
-            }
-            components(&network.spec, &partition.processes)
-                .find(|component| declarers.declare(component, name))
-        };
-        let lacked: Option<Vec<&str>> = active.iter().map(lacks).collect();
-        if let Some(component) = lacked.and_then(|lacked| lacked.first().copied()) {
-            return format!("no worker has its components, such as {component}").into();
-        }
-    }
-    let id = shell_word(&id.to_string());
-    if !partition.apart.is_empty() && ownership_options(state, name).spread == Spread::Required {
-        return format!(
-            "its group needs a zone for each member; see `quorate partition explain {id}`"
-        )
-        .into();
-    }
-    format!("no worker has capacity for it; `quorate partition explain {id}` shows what is missing")
-        .into()
 }

@@ -1,20 +1,21 @@
-//! Health checks for pools with long-waiting requests, and networks that have lost their pool.
+//! Health checks for pools with long-waiting requests, and sets and networks that have lost their pool.
 
 use std::collections::BTreeMap;
 
 use quorate_core::{
     AllocationId, AllocationState, Holder, Kind, Record, Severity, internal::has_lost_pool,
 };
+use quorate_plan::internal::{Missing, Unowned};
 
 use super::age::Ages;
 use crate::health::check::{Finding, Findings, HealthContext};
 
 /// Finds pools in which a request has waited too long: one finding per pool, naming the oldest
-/// request. Requests of unowned partitions are skipped, since they wait for an owner and not for
-/// the pool.
+/// request. Requests of unowned partitions are skipped unless they wait for the pool, and not for a worker.
 pub(super) fn waiting(context: &HealthContext, _: &mut Ages) -> Findings {
     let max = context.state().settings().health_waiting_ms_max;
     let mut pools: BTreeMap<String, (u64, u64, AllocationId)> = BTreeMap::new();
+    let mut unowned = None;
     for (key, record) in context.state().records_of(Kind::Allocation) {
         let Record::Allocation(allocation) = &record.value else { continue };
         let age_ms = context.now_ms().saturating_sub(allocation.waiting_since_ms);
@@ -24,7 +25,10 @@ pub(super) fn waiting(context: &HealthContext, _: &mut Ages) -> Findings {
         if let Holder::Partition(id) = &allocation.holder
             && context.state().partition(id).is_none_or(|partition| partition.owner.is_none())
         {
-            continue;
+            let unowned = unowned.get_or_insert_with(|| Unowned::of(context.state()));
+            if !allocation.required || !matches!(unowned.missing(id), Some(Missing::Grant(_))) {
+                continue;
+            }
         }
         let Some(id) = key.as_allocation() else { continue };
         let (count, longest_ms, longest) =
@@ -42,7 +46,7 @@ pub(super) fn waiting(context: &HealthContext, _: &mut Ages) -> Findings {
     pools.into_iter().map(finding).collect()
 }
 
-/// Finds networks that name a pool which their team has lost.
+/// Finds sets and networks that name a pool which their team has lost.
 pub(super) fn lost(context: &HealthContext, _: &mut Ages) -> Findings {
     let state = context.state();
     let mut findings = Findings::new();

@@ -16,9 +16,9 @@ pub struct Explanation {
     /// The cost of the partition's traffic at its current location, in bytes per second times
     /// distance.
     pub traffic: i64,
-    /// The load of its worker, in parts per million.
+    /// The load of its worker, in parts per million of its fair share.
     pub load_ppm: u64,
-    /// The fair-share load of every worker, in parts per million.
+    /// The load of a worker that has its fair share. Always 1,000,000.
     pub fair_ppm: u64,
     /// All other workers: first the feasible ones, best first, then the rest by name.
     pub others: Vec<Alternative>,
@@ -42,7 +42,7 @@ pub enum Verdict {
     Possible {
         /// The increase in traffic cost. Negative for a decrease.
         traffic: i64,
-        /// The load that the worker would have, in parts per million.
+        /// The load that the worker would have, in parts per million of its fair share.
         load_ppm: u64,
         /// The amount by which that load exceeds a worker's intended maximum, in parts per million.
         over_ppm: u64,

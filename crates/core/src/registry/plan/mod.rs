@@ -97,6 +97,11 @@ pub enum MoveReason {
     Traffic,
     /// This link is down, and the move takes connections off it. On the wire, this is `Traffic`, which every client knows.
     Link(LinkId),
+    /// The owner is reserved for another partition.
+    Reserved {
+        /// The partition that is pinned there alone.
+        partition: PartitionId,
+    },
 }
 
 /// The reason why a worker must give up its partitions.
@@ -122,6 +127,7 @@ impl MoveReason {
             Self::Balance => 6,
             Self::Traffic | Self::Link(_) => 7,
             Self::AntiAffinity { .. } => 8,
+            Self::Reserved { .. } => 9,
         }
     }
 }
@@ -139,6 +145,7 @@ impl fmt::Display for MoveReason {
             Self::Overload { resource } => write!(f, "its worker has insufficient {resource}"),
             Self::Balance => f.write_str("its worker is above its fair share"),
             Self::Traffic => f.write_str("the move reduces cross-worker traffic"),
+            Self::Reserved { partition } => write!(f, "its worker is reserved for {partition}"),
             Self::Link(link) => write!(f, "link {link} is down"),
         }
     }
@@ -185,6 +192,16 @@ pub enum Obstacle {
         /// The amount that is missing.
         missing: u64,
     },
+    /// The worker is reserved for another partition.
+    Reserved {
+        /// The partition that is pinned there alone.
+        partition: PartitionId,
+    },
+    /// The partition's network needs more than its pool can ever grant, so no worker gets it.
+    Pool {
+        /// What the pool lacks, for people.
+        reason: String,
+    },
 }
 
 impl Obstacle {
@@ -198,6 +215,8 @@ impl Obstacle {
             Self::Full { .. } => "full",
             Self::Capacity { .. } => "capacity",
             Self::AntiAffinity { .. } => "anti_affinity",
+            Self::Reserved { .. } => "reserved",
+            Self::Pool { .. } => "pool",
         }
     }
 
@@ -211,6 +230,8 @@ impl Obstacle {
             Self::Full { .. } => 4,
             Self::Capacity { .. } => 5,
             Self::AntiAffinity { .. } => 6,
+            Self::Reserved { .. } => 7,
+            Self::Pool { .. } => 8,
         }
     }
 }
@@ -230,6 +251,8 @@ impl fmt::Display for Obstacle {
             Self::Capacity { resource, missing } => {
                 write!(f, "the worker is short of {missing} {resource}")
             }
+            Self::Reserved { partition } => write!(f, "the worker is reserved for {partition}"),
+            Self::Pool { reason } => f.write_str(reason),
         }
     }
 }
@@ -252,6 +275,6 @@ pub struct WorkerStanding {
     pub worker: Name,
     /// The number of partitions on the worker.
     pub partitions: u32,
-    /// The dominant share of the worker's capacity that its partitions need, in parts per million.
+    /// Its load, in parts per million of its fair share.
     pub load_ppm: u64,
 }

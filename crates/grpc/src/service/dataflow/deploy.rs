@@ -3,7 +3,7 @@
 use quorate_control::network::{
     AppliedNetwork, ApplyError, Wanted, apply_definition,
     deployment::{self, Route},
-    planned_numbers, planner_for, summary,
+    planned_numbers, planner_for, pool_warning, summary,
 };
 use quorate_core::{
     ApplyOutcome, Key, Name, Network, RecordValue as _, Reply, Revision, Right,
@@ -97,18 +97,24 @@ impl Networks {
         let planner = planner_for(coordinator.planner(), &view.state, &name, &wanted.spec, options);
         let decided = planner.ask(deadline, decide).await.map_err(status::plan)?;
         let decided = decided.map_err(|it: quorate_core::Rejection| ErrorDetails::from(it))?;
+        let of_pool = pool_warning(&view.state, &name, &wanted.spec, wanted.options.as_ref());
         let (accepted, expected) = match decided {
             (Route::Pending(Some(command)), Some(expected)) => {
                 (self.writer.commit(command, sender).await?.0.revision, expected)
             }
             (_, Some(expected)) => (view.state.revision(), expected),
             (Route::Now(warning), None) => {
+                let warning = warning.into_iter().chain(of_pool).reduce(|a, b| format!("{a}; {b}"));
                 return self.apply_now(name, wanted, warning, sender).await;
             }
             (Route::Pending(_), None) => unreachable!("a pending definition is planned"),
         };
         drop(view);
-        self.await_switch(&name, accepted, expected, (waits.then_some(wait_until), deadline)).await
+        let limits = (waits.then_some(wait_until), deadline);
+        Ok(Applied {
+            warning: of_pool,
+            ..self.await_switch(&name, accepted, expected, limits).await?
+        })
     }
 
     async fn await_switch(

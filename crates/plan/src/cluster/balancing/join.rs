@@ -16,7 +16,7 @@ use std::{
 };
 
 use quorate_core::{
-    Name, PartitionId, State, WorkerState,
+    Name, PartitionId, State,
     registry::plan::{Move, MoveReason},
 };
 
@@ -103,7 +103,8 @@ impl Thresholds {
 /// Returns how many partitions each worker has in an even spread, if only reported loads make that uneven. A joiner with
 /// that many is left to the balancer and its cooldown, so that noise in the reports moves nothing after a restart.
 fn even_count(view: &ClusterView) -> Option<RangeInclusive<usize>> {
-    let active: Vec<_> = view.workers.iter().filter(|it| it.state == WorkerState::Active).collect();
+    let shared = view.worker_numbers().filter(|worker| view.is_shared(*worker));
+    let active: Vec<_> = shared.map(|worker| &view.workers[worker as usize]).collect();
     let (partitions, first) = (&view.partitions, active.first()?);
     let applies = view.observed.is_some()
         && partitions.iter().all(|it| it.demand == partitions[0].demand)
@@ -120,7 +121,7 @@ pub(crate) fn plan(view: &ClusterView, policy: BalancePolicy, joiners: &Joiners)
     let is_calm = draft.moves.is_empty() && !is_arranged && view.observed.is_none();
     let thresholds = Thresholds::of(&draft);
     let numbers = |names: &BTreeSet<Name>| -> BTreeSet<u32> {
-        names.iter().filter_map(|name| view.worker(name)).filter(|it| view.is_active(*it)).collect()
+        names.iter().filter_map(|name| view.worker(name)).filter(|it| view.is_shared(*it)).collect()
     };
     // This view lacks the connections to other fleets, so workers with avoided links are left to the balancer.
     let blamed: BTreeSet<u32> = view.ties.avoided.blame.keys().copied().collect();

@@ -1,8 +1,8 @@
 //! Plans the moves from the current placement to the desired one.
 //!
 //! ```text
-//! unowned and evacuated -> labels -> anti-affinity -> overload -> tasks -> return -> links -> spread -> balance -> traffic
-//! \------------------------ mandatory -----------------------/    \--------------------- optional -----------------------/
+//! mandatory: unowned and evacuated -> labels -> reserved workers -> anti-affinity -> overload
+//! optional:  tasks -> return -> links -> spread -> balance -> traffic
 //! ```
 //!
 //! Each phase makes one move at a time, and each move respects the workers' capacities, so every
@@ -75,6 +75,7 @@ pub(crate) fn rebalance_with(
     draft.place_unowned();
     if policy.moves != MoveScope::Grants {
         draft.repair_labels();
+        draft.vacate_reserved();
         draft.repair_anti_affinity();
         draft.repair_overload();
         draft.retry_unplaced();
@@ -147,7 +148,7 @@ pub(crate) struct Draft<'a> {
     pub(crate) fair: u64,
     /// The highest acceptable load: the fair share plus the tolerance.
     pub(crate) ceiling: u64,
-    /// The active workers.
+    /// The active workers, except the reserved ones.
     by_load: ByLoad,
     /// The active workers that match a set of required labels, for up to `COMBINATIONS` sets.
     by_labels: BTreeMap<&'a BTreeMap<String, String>, ByLoad>,
@@ -166,7 +167,7 @@ pub(crate) struct Draft<'a> {
 impl<'a> Draft<'a> {
     pub(crate) fn new(view: &'a ClusterView, policy: BalancePolicy) -> Self {
         let usage = Usage::new(view);
-        let takers = view.worker_numbers().filter(|worker| view.is_active(*worker));
+        let takers = view.worker_numbers().filter(|worker| view.is_shared(*worker));
         let by_load = takers.map(|worker| by_load(&usage, worker)).collect();
         let fair = usage.fair();
         let ceiling = mul_ppm(fair, 1_000_000 + u64::from(policy.tolerance.above_ppm));
@@ -218,7 +219,7 @@ impl<'a> Draft<'a> {
         self.moves.push(Step { partition, from, to, reason, gain, cost });
     }
 
-    /// Returns the active workers, least loaded first.
+    /// Returns the active workers that are not reserved, least loaded first.
     pub(crate) fn by_load(&self) -> impl DoubleEndedIterator<Item = u32> {
         self.by_load.iter().map(|(.., worker)| *worker)
     }
@@ -334,7 +335,12 @@ impl<'a> Draft<'a> {
             rare.map(|it| it.into_iter().map(|it| by_load(&self.usage, it)).collect());
         let by_load = indexed.or(rare.as_ref()).unwrap_or(&self.by_load);
         let least_loaded = by_load.iter().take(LEAST_LOADED).map(|(.., worker)| *worker);
-        let likely = self.usage.near(partition).into_iter().chain(least_loaded);
+        let likely = self
+            .usage
+            .near(partition)
+            .into_iter()
+            .chain(least_loaded)
+            .chain(self.own_worker(partition));
         let mut best = self.best_of(partition, likely.filter(may));
         let is_crowded = |score: &Score| self.usage.is_crowded(partition, score.crowding);
         if let Some(score) = best.filter(|it| it.cost.over == 0 && !is_crowded(it)) {
@@ -356,6 +362,13 @@ impl<'a> Draft<'a> {
             best = best.into_iter().chain(score).min();
         }
         best.map(|score| score.cost.worker)
+    }
+
+    /// Returns the worker that is reserved for a partition.
+    fn own_worker(&self, partition: u32) -> Option<u32> {
+        let view = self.usage.view;
+        let mut reserved = view.ties.reserved.keys().copied();
+        reserved.find(|worker| view.reserved_against(partition, *worker).is_none())
     }
 
     /// Returns the best score among `workers`, and computes only as much of the others as rules them out.
@@ -432,12 +445,18 @@ impl<'a> Draft<'a> {
         // that their misses in `no_fit` affect no others.
         let is_claimed =
             |it| view.is_tied(it, |tie| tie.claims.iter().any(|it| view.is_active(*it)));
+        // Of a set, those that need the most of a worker go first, or the others could take the only room that suits them.
+        let demands = |it: u32| {
+            view.is_of_set(it)
+                .then(|| (view.partitions[it as usize].requires.len(), view.needs(it)))
+        };
         pending.sort_by_cached_key(|(_, it, why)| {
             (
                 *why == MoveReason::Place,
                 is_capped(*it),
                 !is_claimed(*it),
                 Reverse(view.suspicion(*it)),
+                demands(*it).map(Reverse),
             )
         });
         for (_, partition, why) in pending {

@@ -1,4 +1,4 @@
-//! Mandatory moves that repair violated constraints: labels, anti-affinity groups and capacities.
+//! Mandatory moves that repair violated constraints: labels, reserved workers, anti-affinity groups and capacities.
 //!
 //! Each step starts from the placement that the previous one left. No partition moves twice.
 
@@ -16,10 +16,30 @@ impl Draft<'_> {
         for &partition in &view.sums.mislabelled {
             let Some(worker) = self.settled_on(partition) else { continue };
             let Some((name, value)) = view.lacks(partition, worker) else { continue };
-            self.place(
-                partition,
-                MoveReason::Label { label: view.shown_label(partition, name, value) },
-            );
+            let reason = match view.resource_of_label(name) {
+                Some(resource) => {
+                    MoveReason::Overload { resource: view.resources[resource].clone() }
+                }
+                None => MoveReason::Label { label: view.shown_label(partition, name, value) },
+            };
+            self.place(partition, reason);
+        }
+    }
+
+    /// Moves the other partitions off each worker that a partition is pinned to alone.
+    pub(crate) fn vacate_reserved(&mut self) {
+        let view = self.usage.view;
+        for &worker in view.ties.reserved.keys() {
+            let mut members = self.usage.members(worker).to_vec();
+            members.sort_unstable();
+            for partition in members {
+                if let Some(pinned) = view.reserved_against(partition, worker)
+                    && self.settled_on(partition).is_some()
+                    && !self.is_unplaced(partition)
+                {
+                    self.place(partition, MoveReason::Reserved { partition: pinned.clone() });
+                }
+            }
         }
     }
 

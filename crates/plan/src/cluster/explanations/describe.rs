@@ -7,6 +7,7 @@ use quorate_core::{
     dataflow::definition::OwnershipOptions,
     internal::{
         link::Trust,
+        needs::holding_of,
         owned_by,
         policy::{
             PROBATION_CRASHES, PartitionFacts, Purpose, is_served, of_partitions, ownership_options,
@@ -14,9 +15,11 @@ use quorate_core::{
         replicas::{self, is_replicated, promotable},
         status,
         timing::{AVOID_MS, MEMORY_MS, PATIENCE_MS, WAIT_MS_MAX},
+        unsettled,
     },
 };
 
+use super::unowned::{Missing, Unowned};
 use crate::cluster::{
     holds::{Cause, Held, Holds},
     moves::{
@@ -73,10 +76,19 @@ pub fn describe_holds(
         add(id, held(&holds, id, record));
         add(id, state.partition(id).and_then(|it| deadline(it, record, &options_of(id))));
     }
+    let mut unowned = None;
+    for (key, _, partition) in unsettled::<Partition>(state) {
+        let Some(id) = key.as_partition().filter(&wanted) else { continue };
+        add(&id, revoked(state, &id, partition));
+        if partition.state == PartitionState::Unassigned {
+            add(&id, missing(unowned.get_or_insert_with(|| Unowned::of(state)), &id));
+        }
+    }
     for it in operations.iter().filter(|it| wanted(&it.partition)) {
         add(&it.partition, operation(state, it, &options_of(&it.partition)));
     }
     for (id, record) in &records {
+        add(id, outdated(state, id));
         add(id, unsaved(state, id, record));
         add(id, avoided(state, id, record));
         add(id, without_standbys(&holds, id, record));
@@ -180,6 +192,28 @@ fn held<'a>(holds: &'a Holds, id: &PartitionId, record: &'a PartitionFacts) -> E
     Some((policy, worker, Some(until_ms), text))
 }
 
+fn missing(unowned: &mut Unowned<'_>, id: &PartitionId) -> Effect<'static> {
+    Some(match unowned.missing(id)? {
+        Missing::Grant(text) => ("pool", None, None, text),
+        Missing::Worker(text) | Missing::Room(text) => ("worker", None, None, text),
+    })
+}
+
+fn revoked<'a>(state: &State, id: &PartitionId, partition: &'a Partition) -> Effect<'a> {
+    let until_ms = holding_of(state, id)?.revoked_until_ms?;
+    let owner = &partition.owner.as_ref()?.worker;
+    let text =
+        format!("its pool has revoked its grant; worker {owner} is evicted unless it releases it");
+    Some(("revoked", Some(owner), Some(until_ms), text))
+}
+
+fn outdated<'a>(state: &'a State, id: &PartitionId) -> Effect<'a> {
+    holding_of(state, id).filter(|holding| holding.is_outdated)?;
+    let owner = &state.partition(id)?.owner.as_ref()?.worker;
+    let text = format!("its needs have changed, so worker {owner} releases it in its turn");
+    Some(("needs", Some(owner), None, text))
+}
+
 fn unsaved<'a>(state: &'a State, id: &PartitionId, record: &PartitionFacts) -> Effect<'a> {
     let owner = &state.partition(id)?.owner.as_ref().filter(|_| record.failures.is_unsaved)?.worker;
     let must_split = replicas::of_partition(state, id).is_some_and(|it| it.splits_into.is_some());
@@ -221,10 +255,12 @@ fn operation<'a>(
     let partition = state.partition(&operation.partition)?;
     let owner = partition.owner.as_ref().map(|it| &it.worker);
     let target = partition.target.as_ref();
+    let is_outdated = holding_of(state, &operation.partition).is_some_and(|it| it.is_outdated);
     let what = match (operation.purpose, target) {
         (Purpose::Split, _) => "its split".to_owned(),
         (Purpose::Drain, _) => "its drain".to_owned(),
         (Purpose::Move, Some(target)) => format!("its move to worker {target}"),
+        (Purpose::Move, None) if is_outdated => "its release for new needs".to_owned(),
         (Purpose::Move, None) => "its move".to_owned(),
     };
     let status = status::of_partition(state, &operation.partition);
@@ -311,7 +347,13 @@ fn deadline<'a>(
 
 fn claim(record: &PartitionFacts) -> Effect<'_> {
     if let Some(pinned) = &record.pinned {
-        return Some(("pin", Some(pinned), None, format!("it is pinned to worker {pinned}")));
+        let alone = if record.is_alone { ", which takes no other partition" } else { "" };
+        return Some((
+            "pin",
+            Some(pinned),
+            None,
+            format!("it is pinned to worker {pinned}{alone}"),
+        ));
     }
     let first = record.former.first().filter(|_| record.crashes < PROBATION_CRASHES)?;
     let text =

@@ -5,3 +5,4 @@ pub(crate) mod describe;
 pub(crate) mod explain;
 pub(crate) mod rejected;
 pub(crate) mod risks;
+pub(crate) mod unowned;

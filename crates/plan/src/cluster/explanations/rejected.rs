@@ -46,7 +46,10 @@ pub(crate) fn rejected(draft: &Draft<'_>) -> Vec<RejectedPartition> {
 /// other sets or networks count last.
 fn dominant_obstacle(draft: &Draft<'_>, partition: u32, workers: usize) -> Obstacle {
     let mut rules: Vec<(Rule<'_>, u32)> = Vec::new();
-    let takers = draft.by_load().filter(|worker| draft.usage.of(partition) != Some(*worker));
+    let view = draft.usage.view;
+    let reserved = view.ties.reserved.keys().copied().filter(|worker| view.is_active(*worker));
+    let takers = draft.by_load().chain(reserved);
+    let takers = takers.filter(|worker| draft.usage.of(partition) != Some(*worker));
     for blocked in takers.take(workers).filter_map(|worker| draft.usage.rule(partition, worker)) {
         match rules.iter_mut().find(|(rule, _)| rule.is_like(&blocked)) {
             Some((rule, count)) => {
@@ -56,7 +59,6 @@ fn dominant_obstacle(draft: &Draft<'_>, partition: u32, workers: usize) -> Obsta
             None => rules.push((blocked, 1)),
         }
     }
-    let view = draft.usage.view;
     let served = network_label(&view.partitions[partition as usize].id.network);
     let is_relevant = |rule: &Rule<'_>| {
         let Rule::Label(name, value) = rule else { return true };

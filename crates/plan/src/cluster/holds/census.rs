@@ -14,7 +14,7 @@ use quorate_core::{
 
 use super::Remembered;
 use crate::cluster::view::{
-    CountedAt, Labels, WorkerSpec,
+    Labels, WorkerSpec,
     from_state::{self, Implied},
 };
 
@@ -69,9 +69,7 @@ impl<'a> Roster<'a> {
 
     /// Returns the labels that a partition requires.
     pub(crate) fn requires(&self, (id, partition, _): &Remembered<'_>) -> Arc<Labels> {
-        let found = (id.clone(), *partition, self.state.revision());
-        let spec = from_state::partition_spec(self.state, CountedAt::Target, &self.implied, found);
-        spec.map(|it| it.requires).unwrap_or_default()
+        from_state::requirements(self.state, &self.implied, id, partition)
     }
 
     /// Returns the active workers that have these labels.

@@ -20,7 +20,7 @@ use super::{
 use crate::cluster::view::{
     CountedAt,
     fleets::Fleets,
-    from_state::{self, Implied},
+    from_state::{self, Implied, Reader},
 };
 
 /// Smaller fleets never count as having suffered a mass loss.
@@ -47,7 +47,8 @@ impl Holds {
         let mut workers = from_state::workers(state, &implied);
         let was_active = workers.iter_mut().filter(|it| lost.contains_key(&it.name));
         was_active.for_each(|it| it.state = WorkerState::Active);
-        let partitions = from_state::partitions(state, CountedAt::Target, &implied);
+        let mut partitions = Reader::new(state, CountedAt::Target, &implied).partitions();
+        partitions.retain(|partition| !partition.is_waiting);
         let fleets = Fleets::new(&workers, partitions.iter().map(|it| &*it.requires));
         let mut members = BTreeMap::<usize, (Vec<&Name>, Vec<&PartitionId>)>::new();
         for (at, worker) in workers.iter().enumerate() {

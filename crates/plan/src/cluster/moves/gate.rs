@@ -81,7 +81,7 @@ pub struct Blocked {
 
 #[derive(Debug, Default)]
 struct Window {
-    /// The number of the fleet's partitions.
+    /// The number of the fleet's partitions, except those that wait for a pool.
     partitions: u64,
     pending: Places,
     failed: Places,
@@ -128,9 +128,9 @@ impl<'a> Gate<'a> {
         };
         for (labels, members) in &view.requirements {
             let Some(fleet) = gate.fleets.of_partition(labels) else { continue };
+            let running = members.len() - view.sums.waiting.get(labels).map_or(0, BTreeSet::len);
             for purpose in [Purpose::Drain, Purpose::Split, Purpose::Move] {
-                gate.windows.entry((fleet, purpose)).or_default().partitions +=
-                    members.len() as u64;
+                gate.windows.entry((fleet, purpose)).or_default().partitions += running as u64;
             }
         }
         gate.count_handoffs();

@@ -37,7 +37,9 @@ struct NoFitBounds<'a> {
 impl<'a> NoFitCache<'a> {
     /// Returns whether a partition is known to fit on no worker.
     pub(crate) fn has(&self, usage: &Usage<'a>, partition: u32) -> bool {
-        if self.0.is_empty() {
+        // A partition with a worker of its own may fit where its class does not.
+        let id = &usage.view.partitions[partition as usize].id;
+        if self.0.is_empty() || usage.view.ties.reserved.values().any(|pinned| pinned == id) {
             return false;
         }
         let (requires, groups, home) = placement_class(usage, partition);

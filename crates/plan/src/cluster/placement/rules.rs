@@ -3,7 +3,7 @@
 //! Invariant: names are resolved only on request. Checking the rules takes time linear in the
 //! partition's labels, groups and resources.
 
-use quorate_core::{internal::policy::zone_is_taken, registry::plan::Obstacle};
+use quorate_core::{PartitionId, internal::policy::zone_is_taken, registry::plan::Obstacle};
 
 use super::usage::Usage;
 use crate::cluster::holds::Cause;
@@ -16,6 +16,7 @@ pub(crate) enum Rule<'a> {
     AntiAffinity { group: u32, partition: u32 },
     Full(u64),
     Capacity { resource: usize, missing: u128 },
+    Reserved(&'a PartitionId),
 }
 
 impl Rule<'_> {
@@ -46,14 +47,22 @@ impl<'a> Usage<'a> {
         None
     }
 
-    /// Like `rule`, but ignores resource capacities.
+    /// Like `rule`, but ignores how much of its resources the worker has left.
     pub(crate) fn rule_ignoring_capacity(&self, partition: u32, worker: u32) -> Option<Rule<'a>> {
         let view = self.view;
         if !view.is_active(worker) {
             return Some(Rule::NotActive);
         }
         if let Some((name, value)) = view.lacks(partition, worker) {
-            return Some(Rule::Label(name, value));
+            return Some(match view.resource_of_label(name) {
+                Some(resource) => {
+                    Rule::Capacity { resource, missing: view.needs(partition).get(resource).into() }
+                }
+                None => Rule::Label(name, value),
+            });
+        }
+        if let Some(other) = view.reserved_against(partition, worker) {
+            return Some(Rule::Reserved(other));
         }
         if let Some((group, partition)) = self.shared(partition, worker) {
             return Some(Rule::AntiAffinity { group, partition });
@@ -92,6 +101,7 @@ impl<'a> Usage<'a> {
                 group: self.view.groups.name(group).clone(),
                 partition: self.view.partitions[partition as usize].id.clone(),
             },
+            Rule::Reserved(partition) => Obstacle::Reserved { partition: partition.clone() },
             Rule::Full(partitions_max) => Obstacle::Full { partitions_max },
             Rule::Capacity { resource, missing } => {
                 let missing = u64::try_from(missing).unwrap_or(u64::MAX);

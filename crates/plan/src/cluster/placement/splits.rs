@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use quorate_core::{
     Name, PartitionId, Replicas, State, WorkerState,
     internal::{
+        needs::Clearance,
         policy::{PROBATION_CRASHES, is_served, of_partition},
         replicas,
         timing::PATIENCE_MS,
@@ -32,7 +33,13 @@ pub(crate) fn ready(state: &State, set: &Name, now_ms: u64) -> Vec<PartitionId> 
     let mut served = Vec::new();
     let mut broken = Vec::new();
     let mut last_failure = None;
+    let mut clearance = Clearance::of(state);
     for (id, record) in state.all_in::<Replicas>(set).filter(|(_, it)| it.splits_into.is_some()) {
+        // The keys that go to a child without its grant would be unserved.
+        if children(&id, record).any(|child| clearance.awaited(&child).is_some()) {
+            continue;
+        }
+
         let facts = of_partition(state, &id).cloned().unwrap_or_default();
         let Some(owner) = record.owner.as_ref().and_then(|it| state.worker(it)) else {
             let is_broken = facts.failures.count > 0 || facts.crashes >= PROBATION_CRASHES;
@@ -58,6 +65,17 @@ pub(crate) fn ready(state: &State, set: &Name, now_ms: u64) -> Vec<PartitionId> 
         served.rotate_left(next);
     }
     if served.is_empty() { broken } else { served }
+}
+
+/// Returns the new shards that a shard is to split off.
+fn children<'a>(
+    id: &'a PartitionId,
+    record: &Replicas,
+) -> impl Iterator<Item = PartitionId> + use<'a> {
+    let counts = record.shard_counts.last().copied().zip(record.splits_into);
+    let indexes =
+        counts.map(|(before, after)| (id.index() + before..after).step_by(before as usize));
+    indexes.into_iter().flatten().map(|index| PartitionId::new(id.network.clone(), index))
 }
 
 impl Draft<'_> {

@@ -8,7 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
     Name, PartitionId, Replicas, State,
-    internal::{policy::active, replicas},
+    internal::{
+        policy::{active, alone},
+        replicas,
+    },
 };
 
 use super::links::AvoidedLinks;
@@ -60,6 +63,7 @@ struct Circumstances {
     /// The workers that have no room left.
     full: Vec<u32>,
     closed: BTreeSet<Name>,
+    reserved: Vec<(Name, PartitionId)>,
     links: AvoidedLinks,
 }
 
@@ -162,6 +166,7 @@ impl Circumstances {
             takers: takers(view, state).collect(),
             full: view.worker_numbers().filter(is_full).collect(),
             closed: holds.closed.clone(),
+            reserved: alone(state).map(|(worker, id)| (worker.clone(), id.clone())).collect(),
             links: holds.links.clone(),
         }
     }

@@ -8,7 +8,7 @@ use quorate_core::{
     internal::{
         policy::{
             FAILED_SESSIONS_MAX, PROBATION_CRASHES, PartitionFacts, Purpose, SUSPECT_CRASHES,
-            Standing, active, is_served, lifetime, of_partition, of_partitions,
+            Standing, active, alone, is_served, lifetime, of_partition, of_partitions,
             of_partitions_where, ownership_options, serves_any,
         },
         replicas, status,
@@ -49,6 +49,8 @@ pub(crate) struct Ties {
     pub(crate) closed: BTreeSet<u32>,
     /// Those of them that cannot load.
     pub(crate) failing: BTreeSet<u32>,
+    /// The workers that take no other partition than the one that is pinned there alone.
+    pub(crate) reserved: BTreeMap<u32, PartitionId>,
     /// By worker. Empty unless some partition was given back recently.
     loaders: BTreeMap<u32, Loader>,
     /// The partitions that were given back, and have not been served since. They wander from worker to worker.
@@ -210,6 +212,8 @@ impl ClusterView {
         }
         ties.caps =
             holds.caps.iter().filter_map(|(name, cap)| Some((self.worker(name)?, *cap))).collect();
+        ties.reserved =
+            alone(state).filter_map(|(name, id)| Some((self.worker(name)?, id.clone()))).collect();
         ties.returners = holds.returners.iter().filter_map(|it| self.worker(it)).collect();
         ties.closed = holds.closed.iter().filter_map(|it| self.worker(it)).collect();
         ties.failing = holds.failing.iter().filter_map(|it| self.worker(it)).collect();
@@ -361,8 +365,8 @@ impl Draft<'_> {
             let Some(from) = self.usage.of(partition).filter(|_| may_move) else { continue };
             let stronger = tie.claims.iter().copied().take_while(|claim| *claim != from);
             let mut is_wanted = |to: u32| {
-                let fair =
-                    fair.get_or_insert_with(|| self.fair_by_fleet())[&view.fleets[to as usize]];
+                let fair = fair.get_or_insert_with(|| self.fair_by_fleet());
+                let fair = fair.get(&view.fleets[to as usize]).copied().unwrap_or(0);
                 let ceiling = mul_ppm(fair, 1_000_000 + u64::from(self.policy.tolerance.above_ppm));
                 let usage = &self.usage;
                 // Beyond this, balancing would undo the move and so make room for the next claim.

@@ -249,11 +249,19 @@ impl<'a> Usage<'a> {
     }
 
     /// Returns the fair share: every worker's load if partitions were divisible. It is the largest
-    /// ratio of total usage to the active workers' total capacity.
+    /// ratio of total usage to the active workers' total capacity, without the reserved workers and their partitions.
     pub(crate) fn fair(&self) -> u64 {
         let view = self.view;
-        let takers: Vec<u32> = view.worker_numbers().filter(|it| view.is_active(*it)).collect();
-        self.weights.even_load(&takers, view.sums.effective_usage.iter().copied().enumerate())
+        let mut totals = view.sums.effective_usage.clone();
+        for (_, id) in view.ties.reserved.iter().filter(|(worker, _)| view.is_active(**worker)) {
+            let usage = view.partition(id).map(|partition| view.effective_usage(partition));
+            for (resource, own) in usage.iter().flat_map(|usage| usage.iter()) {
+                totals[resource] -= own;
+            }
+        }
+
+        let takers: Vec<u32> = view.worker_numbers().filter(|it| view.is_shared(*it)).collect();
+        self.weights.even_load(&takers, totals.into_iter().enumerate())
     }
 
     /// Like `fair`, but only for `workers` and their partitions.

@@ -37,7 +37,7 @@ pub struct FleetViews {
 struct Membership {
     /// Positions in the cluster's `requirements`.
     requirements: BTreeSet<usize>,
-    /// The partitions with these requirements that are held back, and so left out.
+    /// The partitions with these requirements that are held back or wait for a pool, and so are left out.
     held: BTreeSet<u32>,
 }
 
@@ -231,11 +231,15 @@ fn due_fleets<'a>(
     joiners: &Joiners,
     holds: &Holds,
 ) -> Vec<(Membership, Vec<&'a WorkerSpec>)> {
-    let mut held = BTreeMap::<_, Vec<u32>>::new();
+    let waiting = cluster.sums.waiting.iter();
+    let mut held: BTreeMap<_, _> = waiting.map(|(labels, all)| (&**labels, all.clone())).collect();
     for partition in holds.held.keys().filter_map(|id| cluster.partition(id)) {
-        held.entry(&*cluster.partitions[partition as usize].requires).or_default().push(partition);
+        held.entry(&*cluster.partitions[partition as usize].requires)
+            .or_default()
+            .insert(partition);
     }
-    let held = |labels| held.get(labels).map_or(&[][..], Vec::as_slice);
+    let none = BTreeSet::new();
+    let held = |labels| held.get(labels).unwrap_or(&none);
     let workers = cluster.workers.iter().zip(&cluster.sums.holdings.members);
     let workers =
         workers.filter(|(it, owned)| !owned.is_empty() || !joiners.unstable.contains(&it.name));

@@ -4,13 +4,15 @@
 //! | --- | --- |
 //! | a partition's location, load or throughput | its connections |
 //! | a worker | its partitions, and a pass over the workers; if it comes or goes, one integer per partition |
-//! | a partition that a set gains or loses | constant; for its first and last, a rebuild |
+//! | a partition that a set gains or loses, or whose needs change | constant; a pass over the workers if no other has its labels; a rebuild for the set's first and last, or a new resource |
 //! | a network, or the record of a set | its records, and indexing all partitions again |
 //!
 //! A worker forces a rebuild only if it changes what partitions require, such as the first that declares components.
 //!
-//! Invariant: an updated view equals a rebuilt one, except for its ties, the `rests` flags that the caller set, and the order of
-//! the partitions of sets. That order only breaks ties between moves that are equally good.
+//! Invariant: an updated view equals a rebuilt one, except for its ties, the `rests` flags that the caller set, resources
+//! that are no longer needed, and the order of the partitions of sets. That order only breaks ties between moves that are equally good.
+//!
+//! Whether a partition waits for its pool depends on other records than its own. The caller lists it as changed when they do.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,7 +28,7 @@ use quorate_core::{
 use super::{
     ClusterView, CountedAt, PartitionSpec, WorkerSpec,
     adjacency::{Adjacency, bounded},
-    from_state::{self, Implied, observed, partition_spec, rate, record, worker_spec},
+    from_state::{self, Implied, Reader, observed, rate, record, worker_spec},
     number,
 };
 use crate::cluster::{holds::Holds, placement::ties::Ties};
@@ -95,6 +97,7 @@ impl ClusterView {
         };
 
         let implied = self.implied.clone().unwrap_or_else(|| Arc::new(Implied::of(state)));
+        let mut reader = Reader::new(state, self.counted, &implied);
         for key in changed {
             match key.kind {
                 Kind::Load => self.follow_load(state, key).then_some(())?,
@@ -103,7 +106,7 @@ impl ClusterView {
                 Kind::Partition
                     if key.as_partition().is_some_and(|it| networks.contains(&it.network)) => {}
                 Kind::Partition => {
-                    extent = extent.with(self.follow_partition(state, &implied, key)?)
+                    extent = extent.with(self.follow_partition(state, &mut reader, key)?)
                 }
                 _ => {}
             }
@@ -113,7 +116,7 @@ impl ClusterView {
         if self.observed.is_some() && self.sums.reported == 0 {
             return None;
         }
-        self.assume_loads();
+        self.follow_means();
         Some(extent)
     }
 
@@ -243,7 +246,7 @@ impl ClusterView {
         mut known: Vec<PartitionSpec>,
     ) -> Vec<PartitionSpec> {
         known.sort_by(|a, b| a.id.cmp(&b.id));
-        let mut read = from_state::partitions_in(state, self.counted, implied, network);
+        let mut read = Reader::new(state, self.counted, implied).partitions_in(network);
         for spec in &mut read {
             if let Ok(at) = known.binary_search_by(|old| old.id.cmp(&spec.id))
                 && known[at].version == spec.version
@@ -287,10 +290,14 @@ impl ClusterView {
         })
     }
 
-    fn follow_partition(&mut self, state: &State, implied: &Implied, key: &Key) -> Option<Extent> {
+    fn follow_partition(
+        &mut self,
+        state: &State,
+        reader: &mut Reader<'_>,
+        key: &Key,
+    ) -> Option<Extent> {
         let id = key.as_partition()?;
-        let spec =
-            record(state, key).and_then(|it| partition_spec(state, self.counted, implied, it));
+        let spec = record(state, key).and_then(|it| reader.partition(it));
         if self.observed.is_none() && spec.as_ref().is_some_and(|it| it.observed_ppm.is_some()) {
             return None;
         }
@@ -306,7 +313,8 @@ impl ClusterView {
             || known.apart != spec.apart
             || known.requires != spec.requires
         {
-            return None;
+            let is_replaced = self.remove_from_set(number) && self.add_to_set(spec);
+            return is_replaced.then_some(Extent::Members);
         }
         if *known != spec {
             self.replace(number, spec);

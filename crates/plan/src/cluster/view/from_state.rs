@@ -7,13 +7,14 @@ use std::{
 
 use quorate_core::{
     Connection, ConnectionId, Key, KeyRange, Kind, Level, LoadId, Name, Network, Partition,
-    PartitionId, PartitionState, ProcessEdge, Record, RecordValue, Revision, Set, State,
+    PartitionId, PartitionState, ProcessEdge, Record, RecordValue, Resources, Revision, Set, State,
     Throughput, Versioned, Worker,
     access::{PERMISSION_VALUE, permission_label},
     internal::{
         Shard,
+        needs::Clearance,
         policy::{NETWORK_VALUE, names_networks, network_label, serves},
-        shard_set::{self, former},
+        shard_set::{self, SHARDS, former},
     },
     registry::{
         component::{
@@ -39,13 +40,20 @@ impl ClusterView {
         network: &Name,
         workers: Vec<WorkerSpec>,
     ) -> Result<Self, ClusterError> {
-        let mut partitions = partitions_in(state, CountedAt::Target, &Implied::of(state), network);
+        let implied = Implied::of(state);
+        let mut partitions = Reader::new(state, CountedAt::Target, &implied).partitions_in(network);
         if !workers.iter().any(|it| names_networks(&it.labels)) {
             for partition in &mut partitions {
                 Arc::make_mut(&mut partition.requires).remove(&network_label(network));
             }
         }
-        let without_worker = |it| PartitionSpec { worker: None, leaving: None, rests: false, ..it };
+        let without_worker = |it| PartitionSpec {
+            worker: None,
+            leaving: None,
+            rests: false,
+            is_waiting: false,
+            ..it
+        };
         let partitions = partitions.into_iter().map(without_worker).collect();
         Self::new(workers, partitions, &traffic(state, state.all_in(network)))
     }
@@ -65,6 +73,22 @@ impl ClusterView {
         Ok(view)
     }
 
+    /// Like `of`, for a plan that places one network as if its pool had granted it. Other partitions stay unowned.
+    ///
+    /// # Errors
+    /// Never fails for a state whose invariants hold.
+    pub fn placing_only(state: &State, network: &Name) -> Result<Self, ClusterError> {
+        let mut view = Self::of(state)?;
+        let waiting = view.sums.waiting.values().flatten();
+        for partition in view.sums.unplaced.iter().chain(waiting).copied().collect::<Vec<_>>() {
+            view.change(partition, |view| {
+                let spec = &mut view.partitions[partition as usize];
+                spec.is_waiting = spec.id.network != *network;
+            });
+        }
+        Ok(view)
+    }
+
     /// Like `of`, but a partition counts where it still runs, even if it is moving or was removed
     /// from its network. This is the view that [`grant`](crate::cluster::grant) expects.
     ///
@@ -77,14 +101,13 @@ impl ClusterView {
     /// Builds a view of the whole state, without ties.
     pub(crate) fn counted_at(state: &State, counted: CountedAt) -> Result<Self, ClusterError> {
         let implied = Implied::of(state);
-        let all = partitions(state, counted, &implied).into_iter();
+        let all = Reader::new(state, counted, &implied).partitions().into_iter();
         let (of_sets, partitions) = all.partition(|spec| implied.is_set(&spec.id.network));
         let traffic = traffic(state, state.all());
 
         let mut view = Self::with_sets(workers(state, &implied), partitions, of_sets, &traffic)?;
         view.counted = counted;
         view.implied = Some(Arc::new(implied));
-        view.assume_loads();
         view.networks = network_versions(state, counted);
         Ok(view)
     }
@@ -92,6 +115,9 @@ impl ClusterView {
 
 /// The setting that bounds how many partitions a worker may have.
 const PARTITIONS_MAX: &str = "worker_partitions_max";
+
+/// The prefix of the implied label of a set's worker that declares a resource. A set's partition fits on no other.
+pub(super) const RESOURCE_LABEL: &str = "quorate.has:";
 
 /// The placement requirements of partitions other than their declared labels. They are modelled as
 /// labels too.
@@ -193,11 +219,13 @@ pub(crate) fn worker_spec(
     (name, worker, version): (Name, &Worker, Revision),
 ) -> WorkerSpec {
     let mut labels = worker.labels.clone();
-    labels.retain(|label, _| !label.starts_with(MEMBER_LABEL));
+    labels
+        .retain(|label, _| !label.starts_with(MEMBER_LABEL) && !label.starts_with(RESOURCE_LABEL));
     // A worker names its set in a label, so it need not be tested for all others.
     let named = worker.labels.keys().filter_map(|label| Name::new(label.split_once(':')?.1).ok());
     for set in named.filter(|name| implied.is_set(name) && serves(state, worker, name)) {
         labels.insert(member_label(&set), NETWORK_VALUE.to_owned());
+        labels.extend(resource_labels(&worker.capacity));
     }
     if implied.components && !names_components(&labels) {
         labels.insert(ANY_COMPONENT.to_owned(), String::new());
@@ -275,70 +303,111 @@ fn shard_groups(partition: &Partition) -> impl Iterator<Item = Name> {
     shards.filter(|(_, count)| *count > 1).map(|(id, count)| Shard::first(count).name(id))
 }
 
-pub(crate) fn partitions(state: &State, at: CountedAt, implied: &Implied) -> Vec<PartitionSpec> {
-    records(state).filter_map(|it| partition_spec(state, at, implied, it)).collect()
-}
-
-/// Returns the partitions of one network, sorted by id.
-pub(crate) fn partitions_in(
+/// Returns the labels that a partition requires, with the implied ones.
+pub(crate) fn requirements(
     state: &State,
-    at: CountedAt,
     implied: &Implied,
-    network: &Name,
-) -> Vec<PartitionSpec> {
-    let range = KeyRange::in_network(Kind::Partition, network);
-    let records = state.range(&range).filter_map(|(key, record)| typed(key, record));
-    let mut partitions: Vec<_> =
-        records.filter_map(|it| partition_spec(state, at, implied, it)).collect();
-    partitions.sort_by(|a, b| a.id.cmp(&b.id));
-    partitions
-}
-
-/// Converts a partition for placement. Returns `None` for a deleted partition when counting at
-/// targets.
-pub(crate) fn partition_spec(
-    state: &State,
-    at: CountedAt,
-    implied: &Implied,
-    (id, partition, version): (PartitionId, &Partition, Revision),
-) -> Option<PartitionSpec> {
-    let deleted = partition.state == PartitionState::Deleted;
-    if deleted && at == CountedAt::Target {
-        return None;
+    id: &PartitionId,
+    partition: &Partition,
+) -> Arc<Labels> {
+    let Some(set) = implied.sets.get(&id.network) else {
+        return Arc::new(required_labels(state, implied, id, partition));
+    };
+    if partition.requires.is_empty() && partition.demand.len() == 1 {
+        return Arc::clone(&set.requires);
     }
-    let owner = partition.owner.as_ref().map(|owner| owner.worker.clone());
-    let is_warming_up = partition.state == PartitionState::Assigned && partition.target.is_some();
-    let moving = partition.state == PartitionState::Releasing || is_warming_up;
-    // An unowned partition prefers its target, if it has one.
-    let target = partition.target.clone().filter(|_| owner.is_none());
-    let leaving = match at {
-        CountedAt::Target if moving => {
-            owner.clone().filter(|owner| counts_on(partition) != Some(owner))
+
+    let mut requires = partition.requires.clone();
+    requires.extend(resource_labels(&partition.demand));
+    requires.extend(Labels::clone(&set.requires));
+    Arc::new(requires)
+}
+
+/// Returns the implied labels for the resources that a set's partition needs, or that its worker declares. Any worker has shards.
+fn resource_labels(amounts: &Resources) -> impl Iterator<Item = (String, String)> {
+    let names = amounts.iter().map(|(name, _)| name).filter(|name| name.as_str() != SHARDS);
+    names.map(|name| (format!("{RESOURCE_LABEL}{name}"), String::new()))
+}
+
+/// Converts partitions for placement.
+pub(crate) struct Reader<'a> {
+    state: &'a State,
+    at: CountedAt,
+    implied: &'a Implied,
+    clearance: Clearance<'a>,
+    /// The labels of the partitions so far. Those of a large set share one copy.
+    labels: BTreeSet<Arc<Labels>>,
+}
+
+impl<'a> Reader<'a> {
+    pub(crate) fn new(state: &'a State, at: CountedAt, implied: &'a Implied) -> Self {
+        Self { state, at, implied, clearance: Clearance::of(state), labels: BTreeSet::new() }
+    }
+
+    pub(crate) fn partitions(&mut self) -> Vec<PartitionSpec> {
+        records(self.state).filter_map(|found| self.partition(found)).collect()
+    }
+
+    /// Returns the partitions of one network, sorted by id.
+    pub(super) fn partitions_in(&mut self, network: &Name) -> Vec<PartitionSpec> {
+        let range = KeyRange::in_network(Kind::Partition, network);
+        let records = self.state.range(&range).filter_map(|(key, record)| typed(key, record));
+        let mut partitions: Vec<_> = records.filter_map(|it| self.partition(it)).collect();
+        partitions.sort_by(|a, b| a.id.cmp(&b.id));
+        partitions
+    }
+
+    /// Returns `None` for a deleted partition when counting at targets.
+    pub(super) fn partition(
+        &mut self,
+        (id, partition, version): (PartitionId, &Partition, Revision),
+    ) -> Option<PartitionSpec> {
+        let deleted = partition.state == PartitionState::Deleted;
+        if deleted && self.at == CountedAt::Target {
+            return None;
         }
-        _ => None,
-    };
-    let worker = match at {
-        CountedAt::Target => counts_on(partition).cloned(),
-        CountedAt::Owner => owner,
-    };
-    let observed_ppm = observed(state, &id);
-    let requires = match implied.sets.get(&id.network) {
-        Some(set) => Arc::clone(&set.requires),
-        None => Arc::new(required_labels(state, implied, &id, partition)),
-    };
-    Some(PartitionSpec {
-        id,
-        version,
-        demand: partition.demand.clone(),
-        observed_ppm,
-        worker,
-        requires,
-        apart: partition.apart.iter().cloned().chain(shard_groups(partition)).collect(),
-        leaving,
-        rests: moving || deleted,
-        is_deleted: deleted,
-        wish: Wish { target, avoid: None },
-    })
+        let owner = partition.owner.as_ref().map(|owner| owner.worker.clone());
+        let is_warming_up =
+            partition.state == PartitionState::Assigned && partition.target.is_some();
+        let moving = partition.state == PartitionState::Releasing || is_warming_up;
+        let is_waiting =
+            partition.state == PartitionState::Unassigned && self.clearance.awaited(&id).is_some();
+        // An unowned partition prefers its target, if it has one.
+        let target = partition.target.clone().filter(|_| owner.is_none());
+        let leaving = match self.at {
+            CountedAt::Target if moving => {
+                owner.clone().filter(|owner| counts_on(partition) != Some(owner))
+            }
+            _ => None,
+        };
+        let worker = match self.at {
+            _ if is_waiting => None,
+            CountedAt::Target => counts_on(partition).cloned(),
+            CountedAt::Owner => owner,
+        };
+        Some(PartitionSpec {
+            version,
+            demand: partition.demand.clone(),
+            observed_ppm: observed(self.state, &id),
+            worker,
+            requires: self.shared(requirements(self.state, self.implied, &id, partition)),
+            apart: partition.apart.iter().cloned().chain(shard_groups(partition)).collect(),
+            leaving,
+            rests: moving || deleted,
+            is_deleted: deleted,
+            is_waiting,
+            wish: Wish { target, avoid: None },
+            id,
+        })
+    }
+
+    fn shared(&mut self, labels: Arc<Labels>) -> Arc<Labels> {
+        if let Some(known) = self.labels.get(&labels) {
+            return Arc::clone(known);
+        }
+        self.labels.insert(Arc::clone(&labels));
+        labels
+    }
 }
 
 /// Returns a partition's observed load, in parts per million of its demand.

@@ -90,6 +90,8 @@ pub struct PartitionSpec {
     pub rests: bool,
     /// Whether it was deleted, and its owner has yet to release it.
     pub is_deleted: bool,
+    /// Whether it is unowned and may not be assigned yet, as when its pool has not granted it. It is not placed, and adds no load.
+    pub is_waiting: bool,
     /// The placement preference that applies when the partition needs a worker.
     pub wish: Wish,
 }
@@ -109,6 +111,7 @@ impl PartitionSpec {
             leaving: None,
             rests: false,
             is_deleted: false,
+            is_waiting: false,
             wish: Wish::default(),
         }
     }
@@ -420,7 +423,7 @@ impl ClusterView {
     /// Returns a partition's observed usage by resource, or its demand if none was observed. One that was removed has none, so
     /// that the partitions which replace it go to its worker.
     pub(super) fn effective_usage(&self, partition: u32) -> &Amounts {
-        if self.is_removed(partition) {
+        if self.is_removed(partition) || self.partitions[partition as usize].is_waiting {
             return Amounts::NONE;
         }
         match &self.observed {
@@ -454,6 +457,16 @@ impl ClusterView {
     /// Returns whether a worker is active, and so accepts partitions.
     pub(super) fn is_active(&self, worker: u32) -> bool {
         self.workers[worker as usize].state == WorkerState::Active
+    }
+
+    /// Returns whether a worker is active, and not reserved for one partition. Only such workers share the load.
+    pub(super) fn is_shared(&self, worker: u32) -> bool {
+        self.is_active(worker) && !self.ties.reserved.contains_key(&worker)
+    }
+
+    /// Returns the other partition for which a worker is reserved.
+    pub(super) fn reserved_against(&self, partition: u32, worker: u32) -> Option<&PartitionId> {
+        self.ties.reserved.get(&worker).filter(|id| **id != self.partitions[partition as usize].id)
     }
 
     /// Returns the first label that a partition requires and a worker lacks.

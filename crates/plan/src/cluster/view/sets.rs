@@ -3,6 +3,8 @@
 //! They follow those of networks, and have neither connections nor groups. So a new one takes the next number, and the last one
 //! takes the number of one that is removed. Neither touches any other.
 
+use std::collections::BTreeSet;
+
 use quorate_core::{
     Name, PartitionId,
     access::permission_label,
@@ -10,7 +12,11 @@ use quorate_core::{
 };
 
 use super::{
-    ClusterView, PartitionSpec, amounts::Amounts, from_state::member_label, number, observed::Mean,
+    ClusterView, Labels, PartitionSpec,
+    amounts::Amounts,
+    from_state::{RESOURCE_LABEL, member_label},
+    number,
+    observed::Mean,
 };
 
 impl ClusterView {
@@ -41,20 +47,24 @@ impl ClusterView {
             - sorted.partition_point(|spec| spec.id.network < *network)
     }
 
-    /// Adds a partition to a set. Returns false unless the set has another like it, since resources and fleets may change then.
+    /// Adds a partition to a set. Returns false if it is the set's first, or needs a resource that no other partition does.
     pub(super) fn add_to_set(&mut self, spec: PartitionSpec) -> bool {
         let Some(model) = self.members_of(&spec.id.network).next() else { return false };
         let model = model as usize;
-        if self.partitions[model].demand != spec.demand {
+        if spec.demand.iter().any(|(name, _)| self.resources.binary_search(name).is_err()) {
             return false;
         }
 
         let new = number(self.partitions.len());
-        let Some(alike) = self.requirements.get_mut(&*spec.requires) else { return false };
-        alike.insert(new);
+        if let Some(alike) = self.requirements.get_mut(&*spec.requires) {
+            alike.insert(new);
+        } else {
+            self.requirements.insert(Labels::clone(&spec.requires), [new].into());
+            self.index_workers();
+        }
         self.of_sets.insert(spec.id.clone(), new);
+        self.needs.push(Amounts::of(&spec.demand, &self.resources));
         self.partitions.push(spec);
-        self.needs.push(self.needs[model].clone());
         self.worker_of.push(None);
         self.sums.holdings.place.push(0);
         if let Some(&network) = self.network_of.get(model) {
@@ -83,7 +93,7 @@ impl ClusterView {
             self.unindex(last);
         }
 
-        self.partitions.swap_remove(at);
+        let removed = self.partitions.swap_remove(at);
         self.needs.swap_remove(at);
         self.worker_of.swap_remove(at);
         self.sums.holdings.place.swap_remove(at);
@@ -101,6 +111,10 @@ impl ClusterView {
                 alike.insert(partition);
             }
             self.add_to_sums(partition);
+        }
+        if self.requirements.get(&*removed.requires).is_some_and(BTreeSet::is_empty) {
+            self.requirements.remove(&*removed.requires);
+            self.index_workers();
         }
         true
     }
@@ -128,6 +142,12 @@ impl ClusterView {
                 }
             }
         }
+    }
+
+    /// Returns the resource that an implied label stands for.
+    pub(crate) fn resource_of_label(&self, label: &str) -> Option<usize> {
+        let name = label.strip_prefix(RESOURCE_LABEL)?;
+        self.resources.iter().position(|resource| resource.as_str() == name)
     }
 
     /// Returns a label that a partition requires, as explanations name it. Of a set that is stored as a network, that is membership.

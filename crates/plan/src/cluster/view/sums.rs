@@ -4,11 +4,14 @@
 //! Invariant: the sums always match the view. A partition or edge is subtracted before it changes,
 //! and added again afterwards.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use quorate_core::Name;
 
-use super::{ClusterView, PartitionSpec, holdings::Holdings};
+use super::{ClusterView, Labels, PartitionSpec, holdings::Holdings};
 
 /// A partition with more neighbors than this is a hub: its traffic cost is maintained incrementally
 /// instead of recomputed.
@@ -20,8 +23,10 @@ pub(crate) struct Sums {
     pub(crate) holdings: Holdings,
     /// The total usage of all partitions, with or without a worker, by resource.
     pub(crate) effective_usage: Vec<u128>,
-    /// The partitions without a known worker.
+    /// The partitions without a known worker, except those that wait.
     pub(crate) unplaced: BTreeSet<u32>,
+    /// The partitions that may not be assigned yet, by the labels that they require.
+    pub(crate) waiting: BTreeMap<Arc<Labels>, BTreeSet<u32>>,
     /// The partitions that still run on the worker that they are leaving.
     pub(crate) leaving: BTreeSet<u32>,
     /// The partitions whose worker lacks a label that they require.
@@ -97,7 +102,12 @@ impl Sums {
             self.leaving.insert(partition);
         }
         let Some(worker) = view.worker_of[partition as usize] else {
-            self.unplaced.insert(partition);
+            match spec.is_waiting {
+                true => {
+                    self.waiting.entry(Arc::clone(&spec.requires)).or_default().insert(partition)
+                }
+                false => self.unplaced.insert(partition),
+            };
             return;
         };
         self.holdings.add(view, partition, worker);
@@ -117,6 +127,13 @@ impl Sums {
             set.usage -= view.effective_usage(partition).iter().map(|(_, it)| it).sum::<u128>();
         }
 
+        if spec.is_waiting
+            && let Some(alike) = self.waiting.get_mut(&spec.requires)
+            && alike.remove(&partition)
+            && alike.is_empty()
+        {
+            self.waiting.remove(&spec.requires);
+        }
         self.unplaced.remove(&partition);
         self.leaving.remove(&partition);
         self.mislabelled.remove(&partition);

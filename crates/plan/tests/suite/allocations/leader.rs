@@ -1,8 +1,7 @@
 //! A state with the pool `p`, and the leader's planner that follows it.
 
 use quorate_core::{
-    Allocation, AllocationId, Command, Level, RecordValue as _, Reply, SessionId, Stamp, State,
-    apply,
+    AllocationId, Command, Level, Reply, SessionId, Stamp, State, apply,
     fixtures::{empty_state, name},
     internal::lease::PoolCommand,
 };
@@ -24,9 +23,11 @@ impl Leader {
     pub(super) fn apply(&mut self, command: Command) -> Reply {
         let applied = apply(&mut self.state, Stamp::at(self.now_ms), &command);
         for change in applied.event.iter().flat_map(|it| &it.changes) {
-            let [before, after] =
-                [&change.previous, &change.current].map(|it| Allocation::of(&it.as_ref()?.value));
-            change.key.as_allocation().iter().for_each(|id| self.queue.note(id, before, after));
+            let partition = change.key.as_partition();
+            let held = partition.iter().flat_map(|id| self.state.allocations_of(id));
+            for id in held.cloned().chain(change.key.as_allocation()) {
+                self.queue.note(&self.state, &id);
+            }
         }
         applied.outcome.result.unwrap()
     }

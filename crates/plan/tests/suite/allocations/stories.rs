@@ -1,10 +1,9 @@
 //! Guarantees, victims, long queues, shrinking and networks, through the real state machine.
 
 use quorate_core::{
-    AllocationId, AllocationState, Command, Grant, Holder, Key, Owner, PartitionId, PoolChange,
-    Record, Reply, RequestAllocation, Resources, SessionId, TenantChange,
-    dataflow::network::options_key,
-    fixtures::{chain, name, put, register_worker, resources},
+    AllocationId, AllocationState, Command, Holder, PartitionId, PoolChange, Reply,
+    RequestAllocation, Resources, SessionId, TenantChange,
+    fixtures::{chain, name, register_worker, resources},
     internal::lease::{Acquire, PoolCommand},
 };
 use quorate_plan::internal::describe_waits;
@@ -173,8 +172,8 @@ fn a_starving_request_reserves_unless_a_network_holds_what_it_needs() {
     for has_network in [false, true] {
         let (mut leader, session) = pool(4, 0);
         if has_network {
-            let owner = register_worker(&mut leader.state, "w");
-            network(&mut leader, ("n", "b"), &owner, 2);
+            register_worker(&mut leader.state, "w");
+            network(&mut leader, "n", "b");
         }
         ask(&mut leader, session, ("a", 0), gpus(1));
         leader.pass();
@@ -332,8 +331,8 @@ fn a_victim_whose_unit_is_removed_is_spared() {
 fn a_network_on_removed_units_leaves_the_listed_ones_to_others() {
     let (mut leader, session) = pool(4, 1);
     list_gpus(&mut leader, &["0", "1", "2", "3"]);
-    let owner = register_worker(&mut leader.state, "w");
-    network(&mut leader, ("n", "b"), &owner, 2);
+    register_worker(&mut leader.state, "w");
+    network(&mut leader, "n", "b");
     leader.pass();
     list_gpus(&mut leader, &["2", "3"]);
     let claim = ask(&mut leader, session, ("g", 0), gpus(1));
@@ -342,52 +341,28 @@ fn a_network_on_removed_units_leaves_the_listed_ones_to_others() {
     assert_eq!(leader.state.check(), Ok(()));
 }
 
-/// Applies a network of two partitions that wait for one GPU each, and gives the first `owned` of them an owner.
-fn network(
-    leader: &mut Leader,
-    (network, tenant): (&str, &str),
-    owner: &Owner,
-    owned: usize,
-) -> [PartitionId; 2] {
+/// Applies a network of two partitions that need one GPU each, and returns their allocations.
+fn network(leader: &mut Leader, network: &str, tenant: &str) -> Vec<AllocationId> {
     let mut applied = chain(network, 2);
     applied.spec.processes.iter_mut().for_each(|it| it.needs = gpus(1));
-    (applied.spec.policy.pool, applied.spec.policy.tenant) = (Some(name("p")), Some(name(tenant)));
-    leader.apply(put(
-        Key::entry(options_key(&name(network))),
-        Record::Entry(r#"{"wait_for_grant":true}"#.into()),
-    ));
+    applied.spec.policy.pool = Some(name("p"));
+    applied.spec.policy.tenant = Some(name(tenant));
     leader.apply(Command::ApplyNetwork(applied));
+
     let partitions = [0, 1].map(|index| PartitionId::new(name(network), index));
     leader.apply(Command::RequireAllocations { partitions: partitions.to_vec() });
-    partitions[..owned].iter().for_each(|it| assign(leader, it, owner));
-    partitions
-}
-
-fn assign(leader: &mut Leader, partition: &PartitionId, owner: &Owner) {
-    leader.apply(Command::AssignPartitions {
-        grants: vec![Grant { partition: partition.clone(), owner: owner.clone() }],
-    });
-}
-
-fn required(leader: &Leader, partitions: &[PartitionId]) -> Vec<AllocationId> {
     partitions.iter().flat_map(|it| leader.state.required_by(it)).cloned().collect()
 }
 
 #[test]
-fn a_network_is_granted_and_revoked_as_a_unit_and_keeps_its_grant_through_a_failover() {
+fn a_network_is_granted_once_a_worker_can_take_it_and_revoked_as_a_unit() {
     let (mut leader, session) = pool(3, 2);
-    let owner = register_worker(&mut leader.state, "w");
-    let first = network(&mut leader, ("first", "a"), &owner, 1);
-    let ids = required(&leader, &first);
-    assert_eq!((leader.pass().0, reason(&leader, &ids[0])), (vec![], (0, "unowned")));
-    assign(&mut leader, &first[1], &owner);
-    network(&mut leader, ("second", "b"), &owner, 2);
+    let ids = network(&mut leader, "first", "a");
+    assert_eq!((leader.pass().0, reason(&leader, &ids[0])), (vec![], (0, "no_worker")));
+    register_worker(&mut leader.state, "w");
+    network(&mut leader, "second", "b");
     assert_eq!(leader.pass().0, ids);
-    let epoch = leader.state.partition(&first[1]).unwrap().epoch.unwrap();
-    leader.apply(Command::ReleasePartition { id: first[1].clone(), epoch });
-    assert_eq!(leader.pass().0, [], "the other network must not take it");
-    assign(&mut leader, &first[1], &owner);
-    assert_eq!(leader.pass().0, ids[1..]);
+    assert_eq!(leader.pass().0, [], "the other network must not take half");
     ask(&mut leader, session, ("g", 0), gpus(2));
     assert_eq!(leader.pass().1, ids);
 }
@@ -395,22 +370,11 @@ fn a_network_is_granted_and_revoked_as_a_unit_and_keeps_its_grant_through_a_fail
 #[test]
 fn of_two_networks_with_half_a_grant_the_newer_one_yields() {
     let (mut leader, _) = pool(2, 0);
-    let owner = register_worker(&mut leader.state, "w");
-    let [first, second] = [("first", "a"), ("second", "b")].map(|it| {
-        let partitions = network(&mut leader, it, &owner, 2);
-        required(&leader, &partitions)
-    });
-    // As an older release grants them.
+    register_worker(&mut leader.state, "w");
+    let first = network(&mut leader, "first", "a");
+    let second = network(&mut leader, "second", "b");
+    // As after an update that has added a partition to each.
     leader.apply(Command::GrantAllocations { ids: vec![first[0].clone(), second[0].clone()] });
     assert_eq!(leader.pass(), (vec![], vec![second[0].clone()]));
-    assert_eq!(leader.pass(), (vec![], vec![]));
-    let epoch = leader.state.allocation(&second[0]).unwrap().grant().unwrap().epoch;
-    leader.now_ms = leader.state.time_ms() + 30_000;
-    let ends = vec![quorate_core::GrantEnd {
-        id: second[0].clone(),
-        epoch,
-        why: quorate_core::EndReason::GraceOver,
-    }];
-    leader.apply(Command::EndAllocations { ends });
-    assert_eq!(leader.pass().0, first[1..]);
+    assert_eq!(leader.pass(), (first[1..].to_vec(), vec![]));
 }

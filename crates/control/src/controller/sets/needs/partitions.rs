@@ -1,0 +1,223 @@
+//! The partitions of a set, and the allocations that they take from its pool.
+
+use quorate_core::{
+    Command, Holder, RequestAllocation,
+    fixtures::{create_named_set, name, partition, resources},
+    internal::{is_evicted, policy::PolicyCommand, replicas, watch::visited},
+};
+use quorate_plan::internal::describe_waits;
+
+use super::super::{Cluster, LONG_S};
+
+#[test]
+fn only_granted_partitions_are_assigned_and_evenly_and_the_others_say_what_they_wait_for() {
+    let mut cluster = Cluster::licensed(4, 30);
+    cluster.join("ingest", "w0", None);
+    cluster.join("ingest", "w1", None);
+    assert_eq!(cluster.run(10).len(), 4);
+    assert_eq!(cluster.counts(), [2, 2]);
+    let text = "it waits for 1 licence from pool p, which has too little licence free";
+    assert_eq!(cluster.hold("ingest/t9"), ("pool", text.to_owned()));
+    cluster.assert_at_rest();
+
+    cluster.set_licences(30);
+    assert_eq!(cluster.run(5).len(), 26);
+    assert_eq!(cluster.counts(), [15, 15]);
+}
+
+#[test]
+fn a_licence_passes_on_only_when_its_removed_partition_is_released() {
+    let mut cluster = Cluster::licensed(1, 2);
+    cluster.join("ingest", "w0", None);
+    assert_eq!(cluster.run(5), [partition("ingest/t0")]);
+
+    cluster.releases = false;
+    cluster.change(&[], &["t0"]);
+    assert_eq!(cluster.run(5), []);
+    cluster.releases = true;
+    assert_eq!(cluster.run(5), [partition("ingest/t1")]);
+}
+
+#[test]
+fn a_join_a_drain_and_a_failover_cost_no_partition_its_licence() {
+    let mut cluster = Cluster::licensed(4, 4);
+    let first = cluster.join("ingest", "w0", None);
+    cluster.run(5);
+    let job = cluster.queue_job("team", 1);
+
+    let second = cluster.join("ingest", "w1", None);
+    cluster.run(15);
+    assert_eq!(cluster.counts(), [2, 2]);
+    cluster.policy(PolicyCommand::DrainServing(first.worker));
+    cluster.run(15);
+    assert_eq!(cluster.counts(), [0, 4]);
+    cluster.join("ingest", "w2", None);
+    cluster.expire(second.session);
+    cluster.run(15);
+    assert_eq!(cluster.counts(), [0, 0, 4]);
+    assert!(!cluster.runs(&job));
+}
+
+#[test]
+fn a_licence_that_was_requested_by_hand_follows_its_partition_until_no_worker_is_left() {
+    let mut cluster = Cluster::with_pool(2);
+    create_named_set(&mut cluster.state, "ingest", 2);
+    let first = cluster.join("ingest", "w0", None);
+    cluster.run(5);
+    for id in ["ingest/t0", "ingest/t1"] {
+        cluster.submit(Command::RequestAllocation(RequestAllocation {
+            pool: name("p"),
+            tenant: name("team"),
+            amount: resources([("licence", 1)]),
+            priority: 0,
+            holder: Holder::Partition(partition(id)),
+            epoch: None,
+        }));
+    }
+    cluster.run(1);
+    let job = cluster.queue_job("team", 1);
+
+    let second = cluster.join("ingest", "w1", None);
+    cluster.run(15);
+    assert_eq!(cluster.counts(), [1, 1]);
+    assert!(!cluster.runs(&job));
+
+    cluster.expire(first.session);
+    cluster.expire(second.session);
+    cluster.run(5);
+    assert!(cluster.runs(&job));
+}
+
+#[test]
+fn without_a_worker_nothing_is_hoarded_and_nothing_is_preempted() {
+    let mut cluster = Cluster::licensed(2, 2);
+    cluster.configure(|options| options.tenant = Some(name("vip")));
+    let worker = cluster.join("ingest", "w0", None);
+    cluster.run(5);
+    let job = cluster.queue_job("team", 2);
+
+    cluster.expire(worker.session);
+    cluster.run(5);
+    assert!(cluster.runs(&job));
+    assert_eq!(cluster.hold("ingest/t0"), ("worker", "no worker accepts partitions".to_owned()));
+    let waits = describe_waits(&cluster.state, &name("p"), cluster.state.time_ms());
+    assert_eq!(waits.values().map(|wait| wait.reason).collect::<Vec<_>>(), ["no_worker"; 2]);
+    cluster.assert_at_rest();
+
+    cluster.join("ingest", "w0", None);
+    cluster.run(2);
+    assert!(!cluster.runs(&job), "the guarantee applies once a worker can use it");
+}
+
+#[test]
+fn a_restart_grace_keeps_the_licence_until_it_ends() {
+    let mut cluster = Cluster::licensed(1, 1);
+    cluster.configure(|options| options.restart_grace_ms = Some(20_000));
+    let worker = cluster.join("ingest", "w0", None);
+    cluster.run(5);
+    let job = cluster.queue_job("team", 1);
+
+    cluster.expire(worker.session);
+    cluster.run(18);
+    assert!(!cluster.runs(&job));
+    cluster.run(5);
+    assert!(cluster.runs(&job));
+}
+
+#[test]
+fn a_preempted_partition_is_released_and_returns_when_the_job_has_ended() {
+    let mut cluster = Cluster::licensed(3, 3);
+    cluster.join("ingest", "w0", None);
+    cluster.run(5);
+
+    let job = cluster.queue_job("vip", 1);
+    assert_eq!(cluster.run(5), []);
+    assert!(cluster.runs(&job));
+    assert_eq!(cluster.counts(), [2]);
+    cluster.assert_at_rest();
+
+    cluster.expire(job.session);
+    assert_eq!(cluster.run(5).len(), 1);
+}
+
+#[test]
+fn an_owner_that_ignores_a_revocation_is_evicted_even_if_the_claim_is_withdrawn() {
+    let mut cluster = Cluster::licensed(1, 1);
+    let worker = cluster.join("ingest", "w0", None);
+    cluster.run(5);
+
+    cluster.releases = false;
+    let job = cluster.queue_job("vip", 1);
+    cluster.run(2);
+    assert_eq!(cluster.hold("ingest/t0").0, "revoked");
+    assert!(!cluster.runs(&job));
+    cluster.expire(job.session);
+    cluster.run(4);
+    assert!(!is_evicted(&cluster.state, worker.session));
+    cluster.run(5);
+    assert!(is_evicted(&cluster.state, worker.session));
+    assert_eq!(cluster.licences_in_use(), 1, "it may be in use until the session has ended");
+}
+
+#[test]
+fn new_needs_take_one_partition_at_a_time_and_stop_when_the_pool_cannot_meet_them() {
+    let mut cluster = Cluster::licensed(10, 10);
+    cluster.join("ingest", "w0", None);
+    cluster.run(5);
+
+    cluster.configure(|options| options.needs = [(name("licence"), 11)].into());
+    cluster.run(30);
+    assert_eq!(cluster.counts(), [9]);
+    let text = "pool p can never grant it: it needs 11 licence, and the pool has only 10";
+    assert_eq!(cluster.hold("ingest/t0"), ("pool", text.to_owned()));
+
+    cluster.set_licences(110);
+    cluster.run(60);
+    assert_eq!(cluster.counts(), [10]);
+    assert_eq!(cluster.licences_in_use(), 110);
+    cluster.assert_at_rest();
+}
+
+#[test]
+fn a_shard_splits_only_when_its_children_have_their_licences() {
+    let mut cluster = Cluster::with_pool(3);
+    cluster.create_licensed(Some(2));
+    cluster.join("ingest", "w0", None);
+    cluster.run(5);
+
+    cluster.policy(PolicyCommand::Resize(name("ingest"), 4));
+    cluster.run(30);
+    assert_eq!(cluster.owned(), ["ingest/0", "ingest/1", "ingest/2"]);
+    let unsplit = replicas::of_partition(&cluster.state, &partition("ingest/1"));
+    assert_eq!(unsplit.unwrap().splits_into, Some(4));
+
+    cluster.set_licences(4);
+    cluster.run(30);
+    assert_eq!(cluster.counts(), [4]);
+}
+
+/// Counts the records that are read when a licence passes from one partition to the next, and when one is added to the queue.
+fn cost_of_changes(licences: u64, partitions: u32) -> u64 {
+    let mut cluster = Cluster::licensed(licences, partitions);
+    cluster.join("ingest", "w0", None);
+    cluster.run(LONG_S);
+
+    let before = visited();
+    cluster.change(&["new"], &["t0"]);
+    let mut leader = std::mem::take(&mut cluster.leader);
+    for _ in 0..4 {
+        cluster.work();
+        cluster.pass(&mut leader.distributor);
+        cluster.pass(&mut leader.scheduler);
+    }
+    assert_eq!(cluster.granted.len(), 1);
+    visited() - before
+}
+
+#[test]
+#[ignore = "slow"]
+fn passing_a_licence_on_reads_neither_the_queue_nor_the_other_grants() {
+    let small = cost_of_changes(20, 40);
+    let large = cost_of_changes(1_000, 2_000);
+    assert!(large <= small * 3 / 2, "{large}, {small}");
+}
