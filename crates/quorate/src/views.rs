@@ -17,7 +17,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use quorate_client::internal::view_filter;
 pub use quorate_client::streams::views::{
-    Endpoint, Grant, ListGrants, ListPaths, ListRoutes, Path, Route, RouteState,
+    Endpoint, Grant, ListGrants, ListPaths, ListRoutes, Path, PathId, Route, RouteState,
 };
 use quorate_core::{Key, Name, RecordValue, Revision, internal::view::shard_of_key};
 use tokio::sync::watch;
@@ -59,7 +59,8 @@ impl Client {
         open(self, pool.into()).await
     }
 
-    /// Follows the connections of a network, which need not exist yet. `None` selects all that the caller may read.
+    /// Follows the connections that begin or end in a shard set or network, which need not exist yet. `None` selects all that
+    /// the caller may read. Two connected sets have one for each pair of their shards.
     ///
     /// # Errors
     /// Fails like [`Client::follow_routes`].

@@ -1,7 +1,9 @@
 //! Arguments of `connection`.
 
 use clap::{Args, Subcommand, ValueEnum};
-use quorate_core::{ConnectionId, ConnectionState, Epoch, Name, PartitionId, SessionId};
+use quorate_core::{
+    ConnectionId, ConnectionState, Epoch, Name, PartitionId, SessionId, streams::view::PathId,
+};
 
 use super::{Follow, values};
 
@@ -15,18 +17,18 @@ pub(crate) enum ConnectionCommand {
     /// Show one connection: its state, its edges, its limits and timeouts
     #[command(after_help = SHOW_EXAMPLES)]
     Show {
-        /// The connection, such as 'net/0->net/1'
-        #[arg(value_name = "ID", value_parser = values::connection)]
-        id: ConnectionId,
+        /// The connection, such as 'ingest/acme->totals/3' or 'net/0->net/1'
+        #[arg(value_name = "ID", value_parser = path)]
+        id: PathId,
     },
-    /// Reconnect a broken or failed connection now, and reset its retry count
+    /// Reconnect a broken or failed connection of a network now, and reset its retry count
     #[command(after_help = RETRY_EXAMPLES)]
     Retry {
         /// The connection, such as 'net/0->net/1'
         #[arg(value_name = "ID", value_parser = values::connection)]
         id: ConnectionId,
     },
-    /// Report a connection as up or broken, on behalf of the worker at one end
+    /// Report a connection of a network as up or broken, on behalf of the worker at one end
     Report(ConnectionReport),
 }
 
@@ -34,8 +36,8 @@ pub(crate) enum ConnectionCommand {
 #[derive(Debug, Args)]
 #[command(after_help = LIST_EXAMPLES)]
 pub(crate) struct ConnectionList {
-    /// Show only connections of this network
-    #[arg(long, value_name = "NAME", value_parser = values::name)]
+    /// Show only connections from or to this shard set or network
+    #[arg(long, visible_alias = "set", value_name = "NAME", value_parser = values::name)]
     pub(crate) network: Option<Name>,
     /// Show only connections from or to this partition, such as net/0
     #[arg(long, value_name = "ID", value_parser = values::partition)]
@@ -69,6 +71,7 @@ pub(crate) enum State {
     Up,
     Broken,
     Failed,
+    Unknown,
 }
 
 impl From<State> for Option<ConnectionState> {
@@ -79,6 +82,7 @@ impl From<State> for Option<ConnectionState> {
             State::Up => Some(ConnectionState::Up),
             State::Broken => Some(ConnectionState::Broken),
             State::Failed => Some(ConnectionState::Failed),
+            State::Unknown => Some(ConnectionState::Unknown),
         }
     }
 }
@@ -110,6 +114,10 @@ pub(crate) struct ConnectionReport {
     pub(crate) to_epoch: Option<Epoch>,
 }
 
+fn path(text: &str) -> Result<PathId, String> {
+    PathId::parse(text).ok_or_else(|| "expected FROM->TO in quotes, such as 'net/0->net/1'".into())
+}
+
 const LIST_EXAMPLES: &str = "\
 States:
   pending      one of the two partitions has no owner
@@ -117,9 +125,13 @@ States:
   up           it carries messages
   broken       it carries no messages and is retried after a back-off
   failed       its retries are exhausted; see `quorate connection retry ID`
+  unknown      between shards: the sender's worker has not reported on it
+
+At most 10,000 connections between shards are listed.
 
 Examples:
   quorate connection list
+  quorate connection list --set ingest --state broken
   quorate connection list --network pipeline --output json
   quorate connection list --partition pipeline/0 --state broken,failed
   quorate connection list --watch";
@@ -135,6 +147,7 @@ Examples:
 
 const SHOW_EXAMPLES: &str = "\
 Examples:
+  quorate connection show 'ingest/acme->totals/3'
   quorate connection show 'pipeline/0->pipeline/1'
   quorate connection show 'pipeline/0->pipeline/1' --output json";
 

@@ -6,7 +6,7 @@ use anyhow::Result;
 use quorate_client::Code;
 use quorate_core::{
     ConnectionId, ConnectionObservation, ConnectionReport, Key, KeyRange, Kind, Link,
-    RecordValue as _,
+    RecordValue as _, streams::view::PathId,
 };
 use quorate_json::values::record_value;
 use serde::Serialize;
@@ -16,10 +16,13 @@ use crate::{
     args::{self, ConnectionCommand, ConnectionList, ConnectionMatrix},
     failure::{Exit, Failure},
     output::{
-        connections::{row_of, text_of},
-        links,
+        connections::{PathRow, SetPathRow, row_of, text_of},
+        links, note,
     },
 };
+
+/// The most connections between shards that are listed. Two sets have one for each pair of their shards.
+const SET_PATHS_MAX: usize = 10_000;
 
 /// Runs a `connection` subcommand.
 pub(super) async fn run(context: &Context, command: ConnectionCommand) -> Result<()> {
@@ -40,14 +43,32 @@ async fn list(context: &Context, args: ConnectionList) -> Result<()> {
         return follow::follow(context, listed).await;
     }
     let client = context.client()?;
-    let mut call = client.list_connections(args.network.as_ref()).in_states(states);
+    let mut stored = client.list_connections(args.network.as_ref()).in_states(states.clone());
+    let mut paths = client.list_paths(args.network.as_ref()).in_states(states);
     if let Some(partition) = &args.partition {
-        call = call.of_partition(partition);
+        stored = stored.of_partition(partition);
+        paths = paths.of_partition(partition);
     }
-    let found = call.await.map_err(|error| context.explain(&error))?;
-    let network = args.network.or(args.partition.map(|it| it.network));
-    let rows = views::connections(&client, network.as_ref(), found).await;
-    context.output.rows(&rows.map_err(|error| context.explain(&error))?)
+    let stored = stored.await.map_err(|error| context.explain(&error))?;
+    let paths = paths.limit(stored.value.len() + SET_PATHS_MAX + 1);
+    let rows = views::connections(stored, paths).await.map_err(|error| context.explain(&error))?;
+
+    let (of_sets, of_networks): (Vec<_>, Vec<_>) = rows.into_iter().partition(PathRow::is_of_sets);
+    if !of_networks.is_empty() || of_sets.is_empty() {
+        context.output.rows(&of_networks)?;
+    }
+    let has_more = of_sets.len() > SET_PATHS_MAX;
+    let of_sets: Vec<_> = of_sets.into_iter().take(SET_PATHS_MAX).map(SetPathRow).collect();
+    if !of_sets.is_empty() {
+        context.output.rows(&of_sets)?;
+    }
+    if has_more {
+        note(&format!(
+            "only {SET_PATHS_MAX} connections between shards are listed; narrow the list with --partition or --state, or see \
+             `quorate connection matrix`"
+        ));
+    }
+    Ok(())
 }
 
 async fn matrix(
@@ -92,11 +113,27 @@ async fn matrix(
     context.output.text(&links::matrix(&found.collect(), all || worker.is_some(), now_ms))
 }
 
-async fn show(context: &Context, id: &ConnectionId) -> Result<()> {
-    let call = context.client()?.get_connection(id);
-    let found = call.await.map_err(|error| context.explain(&error))?.value;
-    let row = row_of(&found);
-    context.output.lines(&text_of(&row), &row)
+async fn show(context: &Context, id: &PathId) -> Result<()> {
+    let client = context.client()?;
+    if let Some(stored) = id.connection() {
+        match client.get_connection(&stored).await {
+            // It may be between two shards of one set.
+            Err(error) if error.code() == Code::NotFound => {}
+            found => {
+                let row = row_of(&found.map_err(|error| context.explain(&error))?.value);
+                return context.output.lines(&text_of(&row), &row);
+            }
+        }
+    }
+
+    let missing = || Failure::new(Exit::NotFound, format!("no connection {id}"));
+    let paths = match client.list_paths(Some(&id.from.network)).of_connection(id).await {
+        Err(error) if error.code() == Code::NotFound => return Err(missing().into()),
+        found => found.map_err(|error| context.explain(&error))?.value,
+    };
+    let path = paths.iter().find(|path| path.connection == *id).ok_or_else(missing)?;
+    let row = PathRow::new(None, path);
+    context.output.lines(&row.text(), &row)
 }
 
 #[derive(Serialize)]

@@ -40,7 +40,7 @@ async fn kinds(client: &Client) -> Vec<Kind> {
     let nothing = KeyRange::Bounds { kind: Kind::Set, start: "a".into(), end: "a".into() };
     let is_old =
         client.count(nothing).await.is_err_and(|it| it.reason() == Some(Reason::InvalidField));
-    notice::kinds().filter(|kind| !is_old || *kind != Kind::Set).collect()
+    notice::kinds().filter(|kind| !is_old || !matches!(kind, Kind::Set | Kind::Edge)).collect()
 }
 
 fn found(event: &WatchEvent) -> Vec<Notice> {

@@ -4,7 +4,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_client::{Client, Error, FoundConnection, Reason, Response};
+use quorate_client::{
+    Call, Client, Error, FoundConnection, Reason, Response, streams::views::ListPaths,
+};
 use quorate_core::Name;
 
 use crate::output::{connections::PathRow, pools::ExplainedAllocationRow, status::StatusRow};
@@ -26,20 +28,19 @@ pub(super) async fn partitions(
     Ok(rows.collect())
 }
 
-/// Returns the rows of `connection list` for some connections of `network`.
+/// Returns the rows of `connection list`: those of `paths`, with what the `stored` connections add.
 pub(super) async fn connections(
-    client: &Client,
-    network: Option<&Name>,
-    connections: Response<Vec<FoundConnection>>,
+    stored: Response<Vec<FoundConnection>>,
+    paths: Call<ListPaths>,
 ) -> Result<Vec<PathRow>, Error> {
-    let call = client.list_paths(network);
-    let paths = or_current(call.clone().at_revision(connections.revision()).await, call).await?;
+    let paths = or_current(paths.clone().at_revision(stored.revision()).await, paths).await?;
 
-    let paths: BTreeMap<_, _> = paths.iter().map(|it| (&it.connection, it)).collect();
-    let rows = connections
-        .value
-        .iter()
-        .filter_map(|it| Some(PathRow::new(&it.connection.value, paths.get(&it.id)?)));
+    let stored: BTreeMap<_, _> =
+        stored.value.iter().map(|it| (&it.id, &it.connection.value)).collect();
+    let rows = paths.iter().map(|path| {
+        let connection = path.connection.connection().and_then(|id| stored.get(&id).copied());
+        PathRow::new(connection.map(|connection| &**connection), path)
+    });
     Ok(rows.collect())
 }
 

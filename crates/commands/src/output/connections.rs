@@ -11,7 +11,7 @@ use quorate_json::values::{ConnectionRow, EdgeRow, StatusRow};
 use serde::Serialize;
 
 use super::{
-    Column::{self, Left, Right},
+    Column::{self, Left, Prose, Right},
     Row, text,
 };
 
@@ -25,8 +25,12 @@ pub(crate) struct PathRow {
 }
 
 impl PathRow {
-    pub(crate) fn new(connection: &Connection, path: &Path) -> Self {
-        let mut row = ConnectionRow::new(&path.connection, connection);
+    /// `stored` is the record of the connection, which only networks have.
+    pub(crate) fn new(stored: Option<&Connection>, path: &Path) -> Self {
+        let mut row = match path.connection.connection().zip(stored) {
+            Some((id, connection)) => ConnectionRow::new(&id, connection),
+            None => ConnectionRow::between(&path.connection),
+        };
         row.state = Some(path.state.map_or("pending", |it| it.as_str()));
         row.status = Some(StatusRow {
             id: None,
@@ -34,11 +38,51 @@ impl PathRow {
             from_epoch: path.sender_epoch.map(|it| it.to_string()),
             to_epoch: path.receiver_epoch.map(|it| it.to_string()),
             attempts: path.attempts,
-            since_ms: path.state.map(|_| path.since_ms),
+            since_ms: Some(path.since_ms).filter(|at_ms| *at_ms > 0),
             retry_at_ms: Some(path.retry_at_ms).filter(|it| *it > 0),
             error: Some(path.error.clone()).filter(|it| !it.is_empty()),
         });
         Self { row, sender: path.sender.clone(), receiver: path.receiver.clone() }
+    }
+
+    /// Returns whether it is between shards, and so has no processes at its ends.
+    pub(crate) fn is_of_sets(&self) -> bool {
+        self.row.process_edges.is_empty()
+    }
+
+    /// Formats all details as human-readable text.
+    pub(crate) fn text(&self) -> String {
+        let mut text = text_of(&self.row);
+        for (role, end) in [("sender", &self.sender), ("receiver", &self.receiver)] {
+            if let Some(Endpoint { worker, address, .. }) = end {
+                let _ = write!(text, "\n{role}: worker {worker} at {address}");
+            }
+        }
+        text
+    }
+}
+
+/// A row of `connection list` for a connection between shards.
+#[derive(Debug, Serialize)]
+#[serde(transparent)]
+pub(crate) struct SetPathRow(pub(crate) PathRow);
+
+impl Row for SetPathRow {
+    const COLUMNS: &'static [Column] =
+        &[Left("ID"), Left("STATE"), Left("SENDER"), Left("RECEIVER"), Prose("ERROR")];
+
+    fn cells(&self) -> Vec<String> {
+        let PathRow { row, sender, receiver } = &self.0;
+        let worker =
+            |end: &Option<Endpoint>| text::or_dash(end.as_ref().map(|end| end.worker.as_str()));
+        let error = row.status.as_ref().and_then(|status| status.error.clone());
+        vec![
+            row.id.clone(),
+            text::or_dash(row.state),
+            worker(sender),
+            worker(receiver),
+            error.unwrap_or_default(),
+        ]
     }
 }
 

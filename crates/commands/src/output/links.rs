@@ -51,7 +51,7 @@ pub(crate) fn matrix(links: &BTreeMap<LinkId, &Link>, lists_all: bool, now_ms: u
     let looks = links.iter().filter(|(id, _)| !id.is_local());
     let looks: BTreeMap<&LinkId, Look> = looks.map(|(id, it)| (id, Look::of(it, now_ms))).collect();
     if looks.is_empty() {
-        return "no links: no connection runs between two workers\n".to_owned();
+        return "no links: no connection runs between two workers, or no worker of a set has reported on one\n".to_owned();
     }
     // For each worker, its failing links and its unknown ones.
     let mut troubles = BTreeMap::<&Name, (usize, usize)>::new();
@@ -147,7 +147,10 @@ fn list<'a>(links: impl Iterator<Item = (&'a LinkId, &'a Link, Look)>, now_ms: u
             id.to.to_string(),
             state,
             age,
-            link.connections.to_string(),
+            match (link.connections, link.carries_sets) {
+                (0, true) => "of sets".to_owned(),
+                (count, _) => count.to_string(),
+            },
             error,
         ]);
     }

@@ -234,6 +234,8 @@ named_enums! {
         Broken = "broken",
         /// The connection has used all the retries that its policy allows.
         Failed = "failed",
+        /// The sender has not reported on the connection. Only connections of sets have this state.
+        Unknown = "unknown",
     }
 }
 

@@ -11,13 +11,16 @@
 //! `ReportConnections`, and the status follows. The leader's `ManageConnections` applies timeouts
 //! and retries. When either partition loses its owner, the status is deleted.
 //!
+//! Sets store neither connections nor statuses. One `Edge` stands for all connections between two
+//! sets, and each takes its state from its link: see `edge`.
+//!
 //! # Invariants
 //!
 //! - A connection has a status exactly while both its partitions have owners. The status names
 //!   their epochs and sessions, and changes at the same revision as they do.
 //! - A report names the epochs that it was observed in, and is ignored if they have changed.
-//! - From feature level 10, each pair of workers with a connection between them has a link that
-//!   counts those connections. A link without connections stays only while it is broken or avoided.
+//! - From feature level 10, each pair of workers with a stored connection between them has a link that
+//!   counts those connections. A link that carries nothing stays only while it is broken or avoided.
 //! - A link names the live sessions and the addresses of both workers. It ends with either session,
 //!   and gets a new epoch when an address changes.
 //! - No connection is up while an end reports its link as broken.
@@ -31,5 +34,6 @@
 pub(crate) mod adjacency;
 pub(crate) mod apply;
 pub mod connection;
+pub(crate) mod edge;
 pub(crate) mod invariant;
 pub(crate) mod link;

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use quorate_core::{Connection, ConnectionId, ConnectionPolicy, ConnectionStatus, PartitionId};
+use quorate_core::{
+    Connection, ConnectionId, ConnectionPolicy, ConnectionStatus, streams::view::PathId,
+};
 use serde::Serialize;
 
 use super::network::EdgeRow;
@@ -12,7 +14,7 @@ use super::network::EdgeRow;
 pub struct ConnectionRow {
     /// The connection's id, such as `net/0->net/1`.
     pub id: String,
-    /// The name of the connection's network.
+    /// The network or set of the sending partition.
     pub network: String,
     /// The sending partition.
     pub from: String,
@@ -81,17 +83,27 @@ impl ConnectionRow {
     /// Builds the row of a connection whose status is unknown.
     #[must_use]
     pub fn new(id: &ConnectionId, connection: &Connection) -> Self {
-        let end = |index| PartitionId::new(id.network.clone(), index).to_string();
+        Self {
+            edges: connection.edges.len(),
+            process_edges: connection.edges.iter().map(EdgeRow::new).collect(),
+            policy: policy(&connection.policy),
+            ..Self::between(&id.clone().into())
+        }
+    }
+
+    /// Builds the row of a connection that has no record, as between shards, without its status.
+    #[must_use]
+    pub fn between(id: &PathId) -> Self {
         Self {
             id: id.to_string(),
-            network: id.network.to_string(),
-            from: end(id.from),
-            to: end(id.to),
-            edges: connection.edges.len(),
+            network: id.from.network.to_string(),
+            from: id.from.to_string(),
+            to: id.to.to_string(),
+            edges: 0,
             state: None,
-            process_edges: connection.edges.iter().map(EdgeRow::new).collect(),
+            process_edges: Vec::new(),
             status: None,
-            policy: policy(&connection.policy),
+            policy: BTreeMap::new(),
         }
     }
 

@@ -1,6 +1,6 @@
-//! Links between workers.
+//! Links between workers, and the edges of sets.
 
-use quorate_core::{Link, LinkEnd, LinkId, LinkState, Name};
+use quorate_core::{Edge, EdgeId, Link, LinkEnd, LinkId, LinkState, Name};
 use serde_json::{Value, json};
 
 pub(super) fn value(id: &LinkId, link: &Link) -> Value {
@@ -11,12 +11,17 @@ pub(super) fn value(id: &LinkId, link: &Link) -> Value {
         "since_ms": link.since_ms,
         "error": link.error(),
         "connections": link.connections,
+        "carries_sets": link.carries_sets,
         "breaks": link.breaks,
         "down_ms": link.down_ms,
         "dead_ms": link.dead_ms,
         "from": end(&id.from, &link.from),
         "to": end(&id.to, &link.to),
     })
+}
+
+pub(super) fn edge(id: &EdgeId, edge: &Edge) -> Value {
+    json!({ "from": id.from.to_string(), "to": id.to.to_string(), "since_ms": edge.since_ms })
 }
 
 fn end(worker: &Name, end: &LinkEnd) -> Value {

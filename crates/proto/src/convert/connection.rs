@@ -6,6 +6,7 @@
 use quorate_core::{
     Connection, ConnectionEnd, ConnectionId, ConnectionObservation, ConnectionPolicy,
     ConnectionReport, ConnectionState, ConnectionStatus, Key, Record, Versioned,
+    streams::view::PathId,
 };
 
 use super::{
@@ -72,8 +73,23 @@ pub fn state(number: i32) -> Result<Option<ConnectionState>, ConvertError> {
 /// # Errors
 /// [`ConvertError`] if `text` is not a valid connection id.
 pub fn connection_id(text: &str, field: &str) -> Result<ConnectionId, ConvertError> {
-    ConnectionId::parse(text)
-        .ok_or_else(|| ConvertError::new(field, "must be a connection id such as net/0->net/1"))
+    ConnectionId::parse(text).ok_or_else(|| {
+        let hint = match PathId::parse(text) {
+            Some(_) => "; for a connection between shards, call ListPaths",
+            None => "",
+        };
+        ConvertError::new(field, format!("must be a connection id such as net/0->net/1{hint}"))
+    })
+}
+
+/// Parses the id of a connection in a network or between shards.
+///
+/// # Errors
+/// [`ConvertError`] if `text` is not such an id.
+pub fn path_id(text: &str, field: &str) -> Result<PathId, ConvertError> {
+    PathId::parse(text).ok_or_else(|| {
+        ConvertError::new(field, "must be a connection id such as ingest/acme->totals/3")
+    })
 }
 
 /// Encodes a connection's record as the service returns it, including its state and status.

@@ -1,7 +1,7 @@
-//! Conversions of links, and of the reports on them.
+//! Conversions of links, of the reports on them, and of edges.
 
 use quorate_core::{
-    ConnectionObservation, Key, Link, LinkEnd, LinkId, LinkReport, LinkState, Name,
+    ConnectionObservation, Edge, EdgeId, Key, Link, LinkEnd, LinkId, LinkReport, LinkState, Name,
 };
 
 use super::{
@@ -31,7 +31,18 @@ pub(super) fn message(id: &LinkId, link: &Link) -> v1::Link {
         breaks: link.breaks,
         down_ms: link.down_ms,
         dead_ms: link.dead_ms,
+        carries_sets: link.carries_sets,
     }
+}
+
+pub(super) fn edge_message(id: &EdgeId, edge: &Edge) -> v1::Edge {
+    v1::Edge { from: id.from.to_string(), to: id.to.to_string(), since_ms: edge.since_ms }
+}
+
+pub(super) fn read_edge(message: &v1::Edge) -> Edge {
+    let mut edge = Edge::default();
+    edge.since_ms = message.since_ms;
+    edge
 }
 
 pub(super) fn read(key: &Key, message: v1::Link) -> Result<Link, ConvertError> {
@@ -44,6 +55,7 @@ pub(super) fn read(key: &Key, message: v1::Link) -> Result<Link, ConvertError> {
     link.epoch = required_epoch(message.epoch, "epoch")?;
     (link.since_ms, link.connections) = (message.since_ms, message.connections);
     (link.breaks, link.down_ms, link.dead_ms) = (message.breaks, message.down_ms, message.dead_ms);
+    link.carries_sets = message.carries_sets;
     Ok(link)
 }
 

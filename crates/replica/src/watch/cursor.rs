@@ -176,6 +176,12 @@ impl Cursor {
             }
             Phase::Follow { next } => {
                 let slice = self.group_handle.slice(*next, candidates, view);
+                if slice.overflows {
+                    return match self.on_loss {
+                        OnLoss::End => Step::Lost { oldest: slice.through.next() },
+                        OnLoss::Resync => self.lose(view, candidates),
+                    };
+                }
                 *next = slice.through.next();
                 if planted(Mutation::WatchGap) && slice.frame.is_some() {
                     *next = next.next();

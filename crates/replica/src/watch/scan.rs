@@ -68,6 +68,8 @@ pub(super) struct Slice {
     pub(super) access_changed: Revision,
     /// The matching changes. `None`: nothing matches.
     pub(super) frame: Option<Frame>,
+    /// Whether its last revision changes too many rows for a message. It has no frame then, and the subscriber is lost.
+    pub(super) overflows: bool,
 }
 
 /// Builds the slice that starts at revision `from`: a dispatched candidate in the view's history.
@@ -80,7 +82,14 @@ pub(super) fn slice(
     let (mut events, mut bytes, mut scanned) = (Vec::new(), 0, 0);
     let projection = Projection::new(&stream_filter.selection, &view.state);
     let mut through = candidates.through.min(view.state.revision());
+    let mut overflows = false;
     for event in candidates.events(&view.state, from, through) {
+        if projection.rows().overflows(event) {
+            // What came before it is sent first.
+            overflows = events.is_empty();
+            through = Revision(event.revision.get() - u64::from(!overflows));
+            break;
+        }
         if let Some(matching) = stream_filter.see(&projection, event) {
             let len = matching.encoded_len();
             if !events.is_empty() && bytes + len > FRAME_BYTES {
@@ -100,7 +109,7 @@ pub(super) fn slice(
         events = events.into_iter().flat_map(one_by_one).collect();
     }
     let frame = (!events.is_empty()).then(|| Frame::new(member, view, events, Some(through)));
-    Slice { from, through, access_changed: view.state.access_changed(), frame }
+    Slice { from, through, access_changed: view.state.access_changed(), frame, overflows }
 }
 
 /// Splits an event into one per change, for the injected fault [`Mutation::SplitRevision`].

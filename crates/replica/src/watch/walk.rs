@@ -7,7 +7,7 @@ use std::{collections::VecDeque, sync::Arc};
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use quorate_core::{
-    Key, KeyRange, KeyedRecord, MemberId, Revision,
+    Key, KeyRange, KeyedRecord, Kind, MemberId, Record, Revision,
     internal::{view::stored_range, watch::Projection},
 };
 use quorate_proto::encoded::EncodedEvent;
@@ -27,6 +27,8 @@ pub(super) struct Walk {
     pin: Arc<Pin>,
     /// What is left. `None` before the first step, since finding the ranges is part of the work.
     ranges: Option<VecDeque<KeyRange>>,
+    /// Where the paths of sets continue, which are in no range and come last. `None` after them.
+    set_paths: Option<Key>,
     resync: bool,
 }
 
@@ -46,7 +48,8 @@ pub(super) enum Chunk {
 impl Walk {
     /// Starts a walk. With `resync`, the first message reports that the subscriber lost history.
     pub(super) fn new(pin: Pin, resync: bool) -> Self {
-        Self { pin: Arc::new(pin), ranges: None, resync }
+        let set_paths = Some(Key { kind: Kind::Path, bytes: Bytes::new() });
+        Self { pin: Arc::new(pin), ranges: None, set_paths, resync }
     }
 
     /// Returns whether the whole walk is one small step.
@@ -64,11 +67,17 @@ impl Walk {
         }
         let all = || stream_filter.selection.snapshot_ranges(&view.state).into();
         let ranges = self.ranges.get_or_insert_with(all);
-        let records = take(ranges, &view, stream_filter);
+        let projection = Projection::new(&stream_filter.selection, &view.state);
+        let mut records = take(ranges, &view, &projection);
+        if ranges.is_empty()
+            && let Some(start) = self.set_paths.take()
+        {
+            self.set_paths = take_set_paths(&start, &projection, revision, &mut records);
+        }
         if !records.is_empty() {
             events.push(EncodedEvent::snapshot(revision, &records));
         }
-        if ranges.is_empty() {
+        if self.set_paths.is_none() {
             events.push(EncodedEvent::snapshot_end(revision));
             let frame = Frame::new(member, &view, events, Some(revision));
             return Chunk::Last(frame, revision);
@@ -84,15 +93,14 @@ impl Walk {
 fn take(
     ranges: &mut VecDeque<KeyRange>,
     view: &View,
-    stream_filter: &StreamFilter,
+    projection: &Projection<'_>,
 ) -> Vec<KeyedRecord> {
     let (mut records, mut bytes, mut scanned) = (Vec::new(), 0, 0);
-    let projection = Projection::new(&stream_filter.selection, &view.state);
     while let Some(range) = ranges.pop_front() {
         for (key, record) in view.state.range(&stored_range(&range)) {
             scanned += 1;
             if let Some((key, record)) = projection.item(range.kind(), key, record) {
-                bytes += key.bytes.len() as u64 + record.value.size();
+                bytes += size(&key, &record.value);
                 if bytes > CHUNK_BYTES && !records.is_empty() {
                     ranges.push_front(from(&range, key.bytes.clone()));
                     return records;
@@ -108,6 +116,30 @@ fn take(
         }
     }
     records
+}
+
+/// Adds paths of sets up to the limits of a chunk. Returns the key at which they continue.
+fn take_set_paths(
+    start: &Key,
+    projection: &Projection<'_>,
+    revision: Revision,
+    records: &mut Vec<KeyedRecord>,
+) -> Option<Key> {
+    let mut bytes: u64 = records.iter().map(|(key, record)| size(key, &record.value)).sum();
+    for (scanned, key) in projection.rows().set_paths(start, revision).enumerate() {
+        if bytes >= CHUNK_BYTES || scanned >= SCANNED_MAX {
+            return Some(key);
+        }
+        if let Some(row) = projection.rows().get(&key, revision) {
+            bytes += size(&key, &row.value);
+            records.push((key, row));
+        }
+    }
+    None
+}
+
+fn size(key: &Key, record: &Record) -> u64 {
+    key.bytes.len() as u64 + record.size()
 }
 
 /// Returns the rest of `range` after `key`. `None` if it is a single key.
@@ -143,8 +175,6 @@ fn successor(prefix: &Bytes) -> Bytes {
 
 #[cfg(test)]
 mod tests {
-    use quorate_core::Kind;
-
     use super::*;
 
     #[test]

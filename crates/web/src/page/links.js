@@ -24,7 +24,7 @@ export async function links(place, signal) {
     { name: "State", value: (row) => row.look, cell: (row) => state(row.look) },
     { name: "Age", value: (row) => row.ageMs, cell: (row) => age(row.ageMs), isNumber: true },
     side("Sender sees", "from"), side("Receiver sees", "to"),
-    { name: "Connections", value: (row) => row.connections, isNumber: true },
+    { name: "Connections", value: (row) => row.carries_sets && !row.connections ? "of sets" : row.connections, isNumber: true },
     { name: "Error", value: (row) => row.error, isProse: true },
   ], { key: (row) => row.id, version: (row) => row.look, empty: "No links: no connection runs between two workers." });
   const filter = (text) => {

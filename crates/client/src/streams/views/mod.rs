@@ -8,8 +8,8 @@ pub(crate) mod watch;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-pub use quorate_core::streams::view::{Endpoint, Grant, Path, Route, RouteState};
-use quorate_core::{Name, PartitionId, Revision};
+pub use quorate_core::streams::view::{Endpoint, Grant, Path, PathId, Route, RouteState};
+use quorate_core::{ConnectionState, Name, PartitionId, Revision};
 use quorate_proto::{ConvertError, v1};
 
 use self::pages::{Only, Query, ViewList};
@@ -32,8 +32,9 @@ impl Client {
         Call::new(self, ListGrants(Query::within(pool)))
     }
 
-    /// Lists the connections of a network, or of all that the caller may read, with both ends. Fails with kind
-    /// `NotFound` if the network does not exist.
+    /// Lists the connections that begin or end in a shard set or network, or all that the caller may read, with both ends.
+    /// Fails with kind `NotFound` if it does not exist. Two connected sets have one for each pair of their shards, so narrow
+    /// the list or set a limit.
     pub fn list_paths(&self, network: Option<&Name>) -> Call<ListPaths> {
         Call::new(self, ListPaths(Query::within(network)))
     }
@@ -141,8 +142,26 @@ impl Call<ListGrants> {
     }
 }
 
-/// Each of these filters replaces the other.
+/// Each filter whose name begins with `of` replaces the others.
 impl Call<ListPaths> {
+    /// Keeps only the paths in one of these states, where `None` is pending. An empty list keeps all.
+    pub fn in_states(mut self, states: impl IntoIterator<Item = Option<ConnectionState>>) -> Self {
+        self.operation.0.states = states.into_iter().collect();
+        self
+    }
+
+    /// Stops after this many paths. Those of networks come before those of sets.
+    pub fn limit(mut self, paths: usize) -> Self {
+        self.operation.0.limit = paths;
+        self
+    }
+
+    /// Keeps only one path. The call fails with kind `NotFound` if its partitions are not connected.
+    pub fn of_connection(mut self, connection: &PathId) -> Self {
+        self.operation.0.only = Only::Connection(connection.clone());
+        self
+    }
+
     /// Keeps only the paths that begin or end at a partition.
     pub fn of_partition(mut self, partition: &PartitionId) -> Self {
         self.operation.0.only = Only::Partition(partition.clone());
@@ -165,7 +184,7 @@ fn routes_request(query: &Query) -> v1::ListRoutesRequest {
             Only::Partition(id) => Some(Message::Partition(id.to_string())),
             Only::Worker(name) => Some(Message::Worker(name.to_string())),
             Only::Key(key) => Some(Message::ShardKey(key.clone())),
-            Only::All | Only::Tenant(_) => None,
+            Only::All | Only::Tenant(_) | Only::Connection(_) => None,
         },
         ..Default::default()
     }
@@ -182,13 +201,17 @@ fn grants_request(query: &Query) -> v1::ListGrantsRequest {
 fn paths_request(query: &Query) -> v1::ListPathsRequest {
     use v1::list_paths_request::Only as Message;
 
+    let number =
+        |state: Option<ConnectionState>| state.map_or(v1::ConnectionState::Pending, Into::into);
     v1::ListPathsRequest {
         network: query.parent_text(),
         only: match &query.only {
             Only::Partition(id) => Some(Message::Partition(id.to_string())),
             Only::Worker(name) => Some(Message::Worker(name.to_string())),
+            Only::Connection(id) => Some(Message::Connection(id.to_string())),
             Only::All | Only::Key(_) | Only::Tenant(_) => None,
         },
+        states: query.states.iter().map(|state| number(*state).into()).collect(),
         ..Default::default()
     }
 }

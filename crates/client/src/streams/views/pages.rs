@@ -5,8 +5,8 @@
 
 use bytes::Bytes;
 use quorate_core::{
-    Filter, Key, Kind, Name, PartitionId, Record, RecordValue, Revision,
-    internal::view::shard_of_key,
+    ConnectionState, Filter, Key, Kind, Name, PartitionId, Record, RecordValue, Revision,
+    internal::view::shard_of_key, streams::view::PathId,
 };
 use quorate_proto::{ConvertError, ErrorDetails, Reason, convert::Header, v1};
 use tonic::Status;
@@ -27,6 +27,10 @@ pub(super) struct Query {
     /// The network or pool.
     parent: Option<Name>,
     pub(super) only: Only,
+    /// The states of the paths that are wanted. Empty: all.
+    pub(super) states: Vec<Option<ConnectionState>>,
+    /// The most rows.
+    pub(super) limit: usize,
     pub(super) at_revision: Revision,
     pub(super) page_token: String,
 }
@@ -39,6 +43,7 @@ pub(super) enum Only {
     Worker(Name),
     Key(Bytes),
     Tenant(Name),
+    Connection(PathId),
 }
 
 /// The list of a view.
@@ -88,7 +93,7 @@ where
 {
     let query = call.operation.query().clone();
     let is_current = query.at_revision == Revision(0);
-    match pages(&call, is_current).await {
+    match pages(&call, is_current, query.limit).await {
         Err(error) if is_current && error.reason() == Some(Reason::Compacted) => {}
         result => return result,
     }
@@ -97,7 +102,11 @@ where
     Ok(Response { header, value: value.iter().filter_map(R::of).cloned().collect() })
 }
 
-async fn pages<O, R>(call: &Call<O>, is_current: bool) -> Result<Response<Vec<R>>, Error>
+async fn pages<O, R>(
+    call: &Call<O>,
+    is_current: bool,
+    limit: usize,
+) -> Result<Response<Vec<R>>, Error>
 where
     O: ViewList<Output = Vec<R>>,
     R: Send + 'static,
@@ -116,11 +125,12 @@ where
         .observe(&header)
         .map_err(|it| Error::wrong_cluster(Effect::None, it))?;
 
-    while !token.is_empty() {
+    while !token.is_empty() && rows.len() < limit {
         let (page, next) = past_page(token).await?.value;
         rows.extend(page);
         token = next;
     }
+    rows.truncate(limit);
     Ok(Response { header, value: rows })
 }
 
@@ -142,6 +152,8 @@ impl Query {
         Self {
             parent: parent.cloned(),
             only: Only::All,
+            states: Vec::new(),
+            limit: usize::MAX,
             at_revision: Revision(0),
             page_token: String::new(),
         }
@@ -156,7 +168,7 @@ impl Query {
         let mut mirror = Mirror::default();
         let revision = load_snapshot(&mut watch, &mut mirror).await?;
         let rows = mirror.records().values().map(|it| it.value.clone());
-        let rows: Vec<_> = rows.filter(|it| self.keeps(it)).collect();
+        let rows: Vec<_> = rows.filter(|it| self.keeps(it)).take(self.limit).collect();
 
         // Fail where the list itself does.
         if let Some(parent) = self.parent.as_ref().filter(|_| rows.is_empty()) {
@@ -174,6 +186,7 @@ impl Query {
         let all = view_filter(kind, self.parent.as_ref());
         match self.only.clone() {
             Only::Partition(id) => Filter { partition: Some(id), ..all },
+            Only::Connection(id) => Filter { partition: Some(id.from), ..all },
             Only::Worker(name) => Filter { worker: Some(name), ..all },
             Only::All | Only::Key(_) | Only::Tenant(_) => all,
         }
@@ -189,6 +202,8 @@ impl Query {
                 shard_of_key(key, route.shard_count).is_some_and(|it| route.shards.contains(&it))
             }
             (Only::Tenant(name), Record::Grant(grant)) => grant.allocation.tenant == *name,
+            (Only::Connection(id), Record::Path(path)) if path.connection != *id => false,
+            (_, Record::Path(path)) => self.states.is_empty() || self.states.contains(&path.state),
             _ => true,
         }
     }

@@ -124,7 +124,7 @@ fn finding<T>(subject: &str, links: &[T], message: String) -> (String, Finding) 
 /// Returns whether [`failing`] covers what a worker says about processes that it cannot reach.
 pub(super) fn explains(state: &State, worker: &str, now_ms: u64) -> bool {
     let is_cause = |(_, it): Found<'_>| {
-        it.is_unsteady(now_ms) && (it.connections > 0 || it.state() == LinkState::Broken)
+        it.is_unsteady(now_ms) && (it.is_used() || it.state() == LinkState::Broken)
     };
     Name::new(worker).is_ok_and(|name| outgoing(state, &name).any(is_cause))
 }

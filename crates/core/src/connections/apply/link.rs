@@ -4,15 +4,16 @@
 
 use std::collections::BTreeMap;
 
-use super::connection;
+use super::{connection, edge};
 use crate::{
     base::{
-        id::SessionId,
+        id::{Epoch, SessionId},
         key::{ConnectionId, Key, KeyRange, Kind},
         name::Name,
     },
     connections::{
         connection::{ConnectionObservation, ConnectionState, ConnectionStatus},
+        edge::{PeerReport, observations},
         link::{LINKS_MAX, Link, LinkCommand, LinkEnd, LinkId, LinkReport, LinkState, Side},
     },
     registry::{apply::worker::worker, unsettled::owned_by},
@@ -89,7 +90,7 @@ impl Links {
             settle(draft, &id, &mut link);
 
             let is_needed =
-                link.connections > 0 || link.state() == LinkState::Broken || link.dead_ms.is_some();
+                link.is_used() || link.state() == LinkState::Broken || link.dead_ms.is_some();
             if !is_needed {
                 draft.delete(&key);
             } else if draft.get(&key).and_then(|record| Link::of(&record.value)) != Some(&*link) {
@@ -226,6 +227,9 @@ pub(crate) fn run(draft: &mut Draft<'_>, command: &LinkCommand) -> Result<Reply,
     match command {
         LinkCommand::Report(session, reports) => report(draft, *session, reports),
         LinkCommand::Forget(ids) => Ok(forget(draft, ids)),
+        LinkCommand::Connect(id) => edge::connect(draft, id),
+        LinkCommand::Disconnect(id) => edge::disconnect(draft, id),
+        LinkCommand::ReportPeers(session, reports) => report_peers(draft, *session, reports),
     }
 }
 
@@ -256,9 +260,7 @@ fn report(
     for (at, LinkReport { id, epoch, seen }) in reports.iter().enumerate() {
         connection::validate(at, seen)?;
 
-        // The epoch fence: a report from before the link was created or reset is ignored.
-        let is_current = stored(draft, id).is_some_and(|link| link.epoch == *epoch);
-        if !is_current {
+        if why_stale(draft.state(), id, *epoch).is_some() {
             continue;
         }
 
@@ -269,14 +271,54 @@ fn report(
             let rejection = Rejection::new(Reason::PreconditionFailed, message);
             return Err(Rejection { field: format!("reports[{at}]"), ..rejection });
         };
+        link.report(side, seen, now_ms);
+    }
+    Ok(finish_reports(draft, links))
+}
 
-        // A report on the link itself replaces what was concluded from its connections.
-        link.observe(side, Some(seen), now_ms);
-        let end = link.end(side);
-        end.is_by_connection = false;
-        end.broken_connections = 0;
+/// The epoch fence: a report from before its link was created or reset is skipped, for the reason that this returns.
+fn why_stale(state: &State, id: &LinkId, epoch: Epoch) -> Option<&'static str> {
+    match state.value::<Link>(&Key::of::<Link>(id)) {
+        Some(link) if link.epoch == epoch => None,
+        Some(_) => Some("it has another epoch now"),
+        None => Some(
+            "there is no such link; workers of shard sets report on their peers instead, see `quorate shards connect --help`",
+        ),
+    }
+}
+
+/// Says for people which of these reports on links are skipped, and why.
+#[must_use]
+pub fn skipped_link_reports(state: &State, reports: &[LinkReport]) -> Vec<String> {
+    let describe = |LinkReport { id, epoch, .. }: &LinkReport| {
+        why_stale(state, id, *epoch).map(|reason| format!("link {id}: {reason}"))
+    };
+    reports.iter().filter_map(describe).collect()
+}
+
+fn report_peers(
+    draft: &mut Draft<'_>,
+    session: SessionId,
+    reports: &[PeerReport],
+) -> Result<Reply, Rejection> {
+    let state = draft.state();
+    let observations = observations(state, session, reports)?;
+    session::require(draft, session)?;
+    for (at, report) in reports.iter().enumerate() {
+        connection::validate(at, &report.seen)?;
     }
 
+    let mut links = Links::default();
+    for (id, report) in observations.by_link {
+        let link = links.get(draft, &id);
+        link.carries_sets = true;
+        link.report(Side::Sender, &report.seen, state.time_ms());
+    }
+    Ok(finish_reports(draft, links))
+}
+
+/// Lets the statuses of stored connections follow their links, and writes the links.
+fn finish_reports(draft: &mut Draft<'_>, links: Links) -> Reply {
     // All that a status derives from.
     let verdict = |link: &Link| {
         let faults = (link.from.broken_connections, link.to.broken_connections);
@@ -284,7 +326,7 @@ fn report(
     };
     let mut decided = BTreeMap::new();
     for (id, link) in &links.touched {
-        if stored(draft, id).map(verdict) != Some(verdict(link)) {
+        if link.connections > 0 && stored(draft, id).map(verdict) != Some(verdict(link)) {
             decided.insert(id.clone(), Link::clone(link));
         }
     }
@@ -292,7 +334,7 @@ fn report(
     for (link, id, status) in carried(draft.state(), &decided) {
         connection::follow_link(draft, &id, status, link);
     }
-    Ok(finish(draft, links))
+    finish(draft, links)
 }
 
 /// Writes the links, and counts those that have changed.

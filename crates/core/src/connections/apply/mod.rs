@@ -1,4 +1,5 @@
-//! The commands about connections and links.
+//! The commands about connections, edges and links.
 
 pub(crate) mod connection;
+mod edge;
 pub(crate) mod link;

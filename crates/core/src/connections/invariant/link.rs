@@ -1,7 +1,7 @@
 //! Invariants of links:
 //!
 //! - from feature level 10, each pair of workers with a connection between their partitions has a link that counts them;
-//! - a link names the sessions and addresses of its workers, and one without connections is broken or avoided;
+//! - a link names the sessions and addresses of its workers, and one that carries nothing is broken or avoided;
 //! - no connection is up while an end reports it, or its whole link, as broken.
 
 use std::collections::BTreeMap;
@@ -23,6 +23,8 @@ pub(crate) fn check(state: &State, report: &mut Report) {
     if state.level() < WITH_LINKS {
         return;
     }
+    super::edge::check(state, report);
+
     let carrier = |id: &ConnectionId| {
         let [from, to] = id.ends().map(|it| Some(state.partition(&it)?.owner.clone()?.worker));
         Some(LinkId::new(from?, to?))
@@ -59,7 +61,7 @@ pub(crate) fn check(state: &State, report: &mut Report) {
             &id,
             format_args!("counts {counted:?} instead of {expected:?}"),
         );
-        let is_needed = link.connections > 0 || link.is_troubled();
+        let is_needed = link.is_used() || link.is_troubled();
         report.require(is_needed, &id, format_args!("has a use"));
         for (name, end) in [(&id.from, &link.from), (&id.to, &link.to)] {
             let worker = state.worker(name);

@@ -2,4 +2,5 @@
 //! catch its bugs.
 
 pub(crate) mod connection;
+mod edge;
 pub(crate) mod link;

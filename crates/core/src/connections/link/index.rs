@@ -8,6 +8,7 @@ use crate::{
         key::{Key, KeyRange, Kind},
         name::Name,
     },
+    connections::edge::EdgeIndex,
     store::{kind::RecordValue as _, record::Record, state::State},
 };
 
@@ -19,11 +20,15 @@ pub(crate) struct LinkIndex {
     troubled: imbl::OrdSet<Key>,
     /// With the time since when each is unknown.
     unknown: imbl::OrdMap<LinkId, u64>,
+    /// What the links of sets are for.
+    pub(crate) edges: EdgeIndex,
 }
 
 impl LinkIndex {
     /// Updates the index when a record is created, changed or deleted.
     pub(crate) fn note(&mut self, key: &Key, before: Option<&Record>, after: Option<&Record>) {
+        self.edges.note(key, before, after);
+
         let Some(id) = key.id::<Link>() else { return };
         let links = [before, after].map(|it| it.and_then(Link::of));
         match links.map(|it| it.is_some_and(Link::is_troubled)) {

@@ -1,7 +1,8 @@
 //! Links: what each end of an ordered pair of workers observes of the path between them.
 //!
 //! A link exists while a partition of one worker has a connection to a partition of the other, which may be the same
-//! worker. One that is broken or avoided outlasts its connections, so that it can be seen to recover.
+//! worker. One that is broken or avoided outlasts its connections, so that it can be seen to recover. For the
+//! connections of sets, a link exists only once its sender has reported on it.
 //!
 //! Invariant: a link names the live sessions and the addresses of both workers. When one changes, so does its epoch.
 
@@ -28,7 +29,10 @@ use crate::{
         level::WITH_LINKS,
         name::Name,
     },
-    connections::connection::{CONNECTION_ERROR_BYTES_MAX, ConnectionObservation},
+    connections::{
+        connection::{CONNECTION_ERROR_BYTES_MAX, ConnectionObservation},
+        edge::{EdgeId, PeerReport},
+    },
     registry::status,
     store::kind::RecordId,
 };
@@ -104,6 +108,12 @@ pub enum LinkCommand {
     Report(SessionId, Vec<LinkReport>),
     /// Forgets the past failures of those of these links for which that is due.
     Forget(Vec<LinkId>),
+    /// Creates an edge between sets or their partitions, unless it exists.
+    Connect(EdgeId),
+    /// Deletes an edge, if it exists.
+    Disconnect(EdgeId),
+    /// What the workers of this session observe of the partitions that they send to.
+    ReportPeers(SessionId, Vec<PeerReport>),
 }
 
 extensible! {

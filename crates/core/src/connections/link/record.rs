@@ -4,7 +4,7 @@ use crate::{
     base::{
         extensible::{Since, extensible},
         id::{Epoch, SessionId},
-        level::WITH_LINKS,
+        level::{WITH_LINKS, WITH_SETS},
     },
     connections::connection::ConnectionObservation,
 };
@@ -41,7 +41,7 @@ extensible! {
         2 => to: LinkEnd, since WITH_LINKS;
         /// When it was created, or one of its addresses last changed.
         3 => epoch: Epoch, since WITH_LINKS;
-        /// How many connections it carries.
+        /// How many connections of networks it carries.
         4 => connections: u32, since WITH_LINKS;
         /// When it entered its state.
         5 => since_ms: u64, since WITH_LINKS;
@@ -51,6 +51,8 @@ extensible! {
         7 => down_ms: u64, since WITH_LINKS;
         /// When it was last broken, if placement avoids it for that.
         8 => dead_ms: Option<u64>, since WITH_LINKS;
+        /// Whether it carries connections of sets, and its sender has reported on them.
+        9 => carries_sets: bool, since WITH_SETS;
     }
 }
 
@@ -92,6 +94,13 @@ impl Link {
     #[must_use]
     pub fn state(&self) -> LinkState {
         self.from.state.max(self.to.state)
+    }
+
+    /// Returns whether it carries any connection.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_used(&self) -> bool {
+        self.connections > 0 || self.carries_sets
     }
 
     /// Returns why it is broken, preferring the sender's error.
@@ -137,6 +146,24 @@ impl Link {
         }
     }
 
+    /// Sets what one end observes of the link as a whole, which replaces what was concluded from its connections.
+    pub(crate) fn report(&mut self, side: Side, seen: &ConnectionObservation, now_ms: u64) {
+        self.observe(side, Some(seen), now_ms);
+        let end = self.end(side);
+        end.is_by_connection = false;
+        end.broken_connections = 0;
+    }
+
+    /// Notes that its last connection of sets has gone. The workers of sets do not probe, so their reports end with it.
+    pub(crate) fn drop_sets(&mut self, now_ms: u64) {
+        self.carries_sets = false;
+        if self.connections == 0 {
+            for side in Side::BOTH {
+                self.observe(side, None, now_ms);
+            }
+        }
+    }
+
     /// Moves times that are later than `to_ms` back to it.
     pub(crate) fn set_back(&mut self, to_ms: u64) {
         let times = [&mut self.since_ms, &mut self.from.since_ms, &mut self.to.since_ms];
@@ -149,5 +176,14 @@ impl LinkEnd {
     #[must_use]
     pub fn is_direct(&self) -> bool {
         self.state != LinkState::Unknown && !self.is_by_connection
+    }
+
+    /// Returns whether this is what the worker has last reported of the link as a whole.
+    pub(crate) fn shows(&self, seen: &ConnectionObservation) -> bool {
+        self.is_direct()
+            && match seen {
+                ConnectionObservation::Up => self.state == LinkState::Up,
+                ConnectionObservation::Broken(error) => self.error == *error,
+            }
     }
 }

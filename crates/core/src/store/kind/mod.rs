@@ -602,7 +602,7 @@ define_kinds! {
         worker: None,
         session: None,
         size: |_| 0,
-        notice: None,
+        notice: Some(notice::edge),
     }
 
     /// How the needs of a named shard differ from those of its set.

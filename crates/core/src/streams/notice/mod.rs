@@ -23,7 +23,7 @@ use std::collections::BTreeSet;
 
 pub(crate) use partition::{partition, partition_status};
 pub(crate) use record::{account, alert, member, network, role, session, setting, worker};
-pub(crate) use set::set;
+pub(crate) use set::{edge, set};
 
 use crate::{
     base::{
@@ -132,7 +132,7 @@ kinds! {
     ConnectionRetried = "connection_retried",
     /// The parallelism of a network's processes was changed.
     ProcessesScaled = "processes_scaled",
-    /// Only the options of a network or shard set were changed.
+    /// Only the options of a network or shard set were changed, or what a shard set is connected to.
     NetworkOptionsChanged = "network_options_changed",
     /// A network change was accepted, and waits for a drain.
     NetworkChangeRequested = "network_change_requested",

@@ -5,6 +5,7 @@
 use super::{ChangedRecord, Context, NoticeBody, NoticeKind};
 use crate::{
     base::{key::Key, name::Name},
+    connections::edge::Edge,
     registry::set::{Set, ShardSet, former},
     store::record::{Network, Partition, PartitionState},
 };
@@ -26,6 +27,22 @@ pub(crate) fn set(change: ChangedRecord<'_>, context: &Context) -> Option<Notice
         (_, None) => (NoticeKind::NetworkDeleted, "deleted".to_owned()),
     };
     Some(NoticeBody { kind, subject: name.to_string(), text, network: Some(name), worker: None })
+}
+
+/// Describes an edge under its sending set. The notice of a deleted set covers the edges that go with it.
+pub(crate) fn edge(change: ChangedRecord<'_>, context: &Context) -> Option<NoticeBody> {
+    let id = change.key.id::<Edge>()?;
+    if id.ends().iter().any(|end| context.definitions.contains(&Key::set(end.set()))) {
+        return None;
+    }
+    let verb = if change.current.is_some() { "connected to" } else { "disconnected from" };
+    Some(NoticeBody {
+        kind: NoticeKind::NetworkOptionsChanged,
+        subject: id.from.set().to_string(),
+        text: format!("{} was {verb} {}", id.from, id.to),
+        network: Some(id.from.set().clone()),
+        worker: None,
+    })
 }
 
 /// Describes a network that stands for a set.

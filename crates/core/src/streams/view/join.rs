@@ -1,6 +1,7 @@
 //! What each view reads, which of its rows a filter selects, and which rows a change affects.
 //!
-//! Invariant: [`View::affected`] includes every row that differs between a revision and the one before it.
+//! Invariant: [`View::affected`] includes every row that differs between a revision and the one before it, except the
+//! paths of sets. Those have no stored subject, and `watch::set_paths` finds them.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -72,7 +73,9 @@ impl View {
     #[must_use]
     pub const fn local_kinds(self) -> &'static [Kind] {
         match self {
-            Self::Routes => &[Kind::Partition, Kind::PartitionStatus, Kind::Replicas],
+            Self::Routes => {
+                &[Kind::Partition, Kind::PartitionStatus, Kind::Replicas, Kind::Holding]
+            }
             Self::Grants => &[Kind::Allocation, Kind::AllocationStatus],
             Self::Paths => &[Kind::Connection, Kind::ConnectionStatus, Kind::Partition],
         }
@@ -168,7 +171,8 @@ impl View {
             let served = partitions.iter().flat_map(|id| with_children(source, id));
             keys.extend(served.map(|id| Key::of::<Route>(&id)));
         } else if !partitions.is_empty() {
-            keys.extend(source.connections_of(&partitions).iter().map(Key::of::<Path>));
+            let connections = source.connections_of(&partitions);
+            keys.extend(connections.iter().map(|id| self.key(&Key::connection(id))));
         }
         keys
     }
@@ -181,13 +185,18 @@ pub fn row(source: &dyn Source, filter: &Filter, key: &Key) -> Option<Arc<Versio
     let is_on =
         |end: &Option<Endpoint>| allows(filter.worker.as_ref(), end.as_ref().map(|it| &it.worker));
     let value = match View::of(key.kind)? {
-        View::Routes | View::Paths if !filter.matches_key(key) => return None,
+        View::Routes if !filter.matches_key(key) => return None,
         View::Routes => {
             let route = route(source, &key.id::<Route>()?)?;
             is_on(&route.owner).then(|| Record::Route(Arc::new(route)))?
         }
         View::Paths => {
-            let path = path(source, &key.id::<Path>()?)?;
+            let id = key.id::<Path>()?;
+            let ends = [&id.from, &id.to];
+            let is_selected = key.bytes.starts_with(&filter.key_prefix)
+                && ends.iter().any(|end| allows(filter.network.as_ref(), Some(&end.network)))
+                && ends.iter().any(|end| allows(filter.partition.as_ref(), Some(*end)));
+            let path = is_selected.then(|| path(source, &id))??;
             (is_on(&path.sender) || is_on(&path.receiver)).then(|| Record::Path(Arc::new(path)))?
         }
         View::Grants => {
@@ -219,7 +228,7 @@ fn allows<T: PartialEq>(wanted: Option<&T>, found: Option<&T>) -> bool {
 }
 
 /// Returns the worker that changes its address while it may own partitions.
-fn with_new_address(change: &Change) -> Option<Name> {
+pub(crate) fn with_new_address(change: &Change) -> Option<Name> {
     let before = Worker::of(&change.previous.as_ref()?.value)?;
     let after = Worker::of(&change.current.as_ref()?.value)?;
     change

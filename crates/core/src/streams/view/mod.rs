@@ -5,6 +5,7 @@
 //! | [`Route`] | partition | its status and replicas, those of its parent shard, its owner's address |
 //! | [`Grant`] | allocation | its status, its session, its partition's owner |
 //! | [`Path`] | connection | its status, both partitions, their owners' addresses |
+//! | [`Path`] | pair of partitions at the ends of an edge | their owners, those owners' addresses and link |
 //!
 //! Invariant: a row is a pure function of the records at one revision, and is never stored. Coordinators run that
 //! function on their state, and clients of an older cluster on the records that they watch.
@@ -20,7 +21,7 @@ pub(crate) mod source;
 
 pub use self::{
     grant::Grant,
-    path::Path,
+    path::{Path, PathId},
     route::{Route, RouteState},
     source::Endpoint,
 };

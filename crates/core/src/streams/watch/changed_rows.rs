@@ -5,10 +5,14 @@
 
 use super::{
     rows::AtRevision,
+    set_paths::Causes,
     subject::{BySubject, Facet, Subject, hash_of, within},
 };
 use crate::{
-    base::{id::Revision, key::Key},
+    base::{
+        id::Revision,
+        key::{Key, KeyRange, Kind},
+    },
     store::{record::Record, state::State},
     streams::{
         event::Event,
@@ -19,6 +23,8 @@ use crate::{
 
 /// The subject of a filter that selects from all rows of a view.
 const EVERYBODY: &[u8] = b"";
+/// The subject of all paths of sets. They may be too many to find for all subscribers, so each finds its own.
+pub(super) const SET_PATHS: &[u8] = b"->";
 
 /// The rows of one view that differ from those of the revision before.
 #[derive(Debug)]
@@ -26,6 +32,8 @@ pub(super) struct ChangedRows {
     /// In order.
     keys: Box<[Key]>,
     by_subject: BySubject,
+    /// Whether paths of sets may differ too, which are not among the keys.
+    concerns_sets: bool,
 }
 
 impl ChangedRows {
@@ -56,7 +64,14 @@ impl ChangedRows {
             }
             keys.push(key);
         }
-        Self { keys: keys.into(), by_subject: BySubject::new(subjects) }
+
+        let edges = KeyRange::all(Kind::Edge);
+        let has_edges = || {
+            state.range(&edges).next().is_some()
+                || state.history.deleted_after(&edges, before.at).next().is_some()
+        };
+        let concerns_sets = view == View::Paths && has_edges() && !Causes::of(event).is_empty();
+        Self { keys: keys.into(), by_subject: BySubject::new(subjects), concerns_sets }
     }
 
     /// Returns the narrowest subject that all rows of a filter have.
@@ -83,14 +98,18 @@ impl ChangedRows {
             .collect()
     }
 
-    pub(super) fn count(&self) -> usize {
-        self.keys.len()
+    /// Returns the number of changed rows, if it is known.
+    pub(super) fn count(&self) -> Option<usize> {
+        (!self.concerns_sets).then_some(self.keys.len())
     }
 
     /// Returns the hash of each subject.
     pub(super) fn hashes(&self) -> impl Iterator<Item = u64> {
         let everybody = (!self.keys.is_empty()).then(|| hash_of(EVERYBODY));
-        self.by_subject.hashes().chain(everybody)
+        self.by_subject
+            .hashes()
+            .chain(everybody)
+            .chain(self.concerns_sets.then(|| hash_of(SET_PATHS)))
     }
 }
 

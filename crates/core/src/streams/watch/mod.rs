@@ -5,7 +5,7 @@
 //! - `subject`, `changed_rows`: whom a stored change or a changed row is about. `event_index` keeps that for all readers
 //! - `selection`: where the records of a filter are, with those that match through their `family`
 //! - `projection`: the records and changes that a subscriber gets, as far as its `viewer` may see them
-//! - `rows`: the same for the rows of views
+//! - `rows`: the same for the rows of views. `set_paths` finds those between sets, which have no record each
 //! - `past`: records as of an earlier revision
 //! - `deletions`: the proof that a subscriber missed nothing in compacted history
 //!
@@ -19,6 +19,7 @@ mod past;
 mod projection;
 mod rows;
 mod selection;
+mod set_paths;
 mod subject;
 #[cfg(test)]
 mod tests;

@@ -76,7 +76,13 @@ impl<'a> Projection<'a> {
         }
     }
 
-    /// Returns how an event of the history changes the subscriber's view.
+    /// Returns the rows of views that the subscriber gets.
+    #[must_use]
+    pub fn rows(&self) -> &Rows<'a> {
+        &self.rows
+    }
+
+    /// Returns how an event of the history changes the subscriber's view. It must not [overflow](Rows::overflows).
     #[must_use]
     pub fn changes(&self, event: &'a Event) -> Vec<Cow<'a, Change>> {
         let mut changes = self.stored_changes(event);

@@ -12,6 +12,7 @@ use super::{
     deletions::missed_nothing,
     family,
     past::{record_at, records_at},
+    set_paths::{SetPaths, changed_keys, edges_since},
     topic::Topic,
     viewer::Viewer,
 };
@@ -22,6 +23,7 @@ use crate::{
         key::{ConnectionId, Key, KeyRange, Kind, PartitionId},
         name::Name,
     },
+    connections::edge::EdgeId,
     registry::unsettled::owned_by,
     store::{
         kind::RecordValue as _,
@@ -33,6 +35,7 @@ use crate::{
         event::{Change, Event},
         filter::Filter,
         view::{
+            Path, PathId,
             join::{View, row, stored_range},
             route::with_children,
             source::Source,
@@ -83,6 +86,57 @@ impl<'a> Rows<'a> {
         keys.filter_map(move |key| self.get(&key, at).map(|row| (key, row)))
     }
 
+    /// Returns keys that include those of all selected paths of sets as of a revision, beginning at the key `start`. They are
+    /// sorted by sender and then by receiver, and computed as they are taken. [`Rows::list`] has none of them.
+    pub fn set_paths(&self, start: &Key, at: Revision) -> impl Iterator<Item = Key> + use<'a> {
+        let start: Option<PathId> = start.id::<Path>();
+        SetPaths::new(self.source(at), self.filter, &self.edges(at)).keys_from(start.as_ref())
+    }
+
+    /// Returns whether an event changes too many paths of sets for one message. The subscriber then needs a new snapshot.
+    #[must_use]
+    pub fn overflows(&self, event: &Event) -> bool {
+        self.changed_set_paths(event).is_none()
+    }
+
+    fn changed_set_paths(&self, event: &Event) -> Option<BTreeSet<Key>> {
+        let has_paths = self.filter.kinds.contains(&Kind::Path);
+        if !has_paths || self.state.history.index_for_views(event).is_none() {
+            return Some(BTreeSet::new());
+        }
+        let edges = self.edges(Revision(event.revision.0 - 1));
+        changed_keys(self.state, self.filter, &edges, event)
+    }
+
+    /// Returns the edges whose paths the caller may get at any revision from `since` on.
+    fn edges(&self, since: Revision) -> BTreeSet<EdgeId> {
+        let mut edges = self.selected_edges(since);
+        edges.retain(|edge| may_read_edge(self.viewer.as_ref(), edge));
+        edges
+    }
+
+    fn selected_edges(&self, since: Revision) -> BTreeSet<EdgeId> {
+        match self.filter.kinds.contains(&Kind::Path) {
+            true => edges_since(self.state, self.filter, since),
+            false => BTreeSet::new(),
+        }
+    }
+
+    /// Returns the records that the paths of sets read from revision `from` on, apart from workers.
+    pub(super) fn set_inputs(&self, from: Revision) -> Vec<KeyRange> {
+        if !self.filter.kinds.contains(&Kind::Path) {
+            return Vec::new();
+        }
+        let edges = self.edges(Revision(from.0.saturating_sub(1)));
+        let sets: BTreeSet<&Name> =
+            edges.iter().flat_map(EdgeId::ends).map(|it| it.set()).collect();
+
+        let mut inputs = vec![KeyRange::all(Kind::Edge)];
+        inputs.extend(sets.iter().map(|set| KeyRange::in_network(Kind::Partition, set)));
+        inputs.extend((!sets.is_empty()).then(|| KeyRange::all(Kind::Link)));
+        inputs
+    }
+
     /// Returns keys that include those of all selected rows. `None` if the filter selects by key alone, so that a scan skips no row.
     pub(super) fn indexed_keys(&self, view: View, at: Revision) -> Option<BTreeSet<Key>> {
         let (state, source) = (self.state, self.source(at));
@@ -116,6 +170,9 @@ impl<'a> Rows<'a> {
     pub fn foreign_inputs(&self, view: View, from: Revision) -> Vec<KeyRange> {
         let state = self.state;
         let mut inputs: Vec<_> = view.foreign_kinds().iter().copied().map(KeyRange::all).collect();
+        if view == View::Paths {
+            inputs.extend(self.set_inputs(from));
+        }
         let partitions = KeyRange::all(Kind::Partition);
         let from = from.max(state.history.first_of(Kind::Partition));
         if view != View::Grants || missed_nothing(state, [partitions.clone()], from) {
@@ -158,7 +215,9 @@ impl<'a> Rows<'a> {
             let current = self.get(&key, event.revision);
             (previous != current).then(|| Change::new(key, current, previous))
         };
-        affected.filter_map(change).collect()
+        let of_sets = self.changed_set_paths(event);
+        debug_assert!(of_sets.is_some(), "an event that overflows is not sent");
+        affected.chain(of_sets.into_iter().flatten()).filter_map(change).collect()
     }
 
     /// Returns whether another viewer had other rows at a revision.
@@ -168,6 +227,11 @@ impl<'a> Rows<'a> {
             may_read(self.viewer.as_ref(), key) != may_read(other, key)
                 && row(&source, self.filter, key).is_some()
         };
+        let is_hidden_from_one =
+            |edge: &EdgeId| may_read_edge(self.viewer.as_ref(), edge) != may_read_edge(other, edge);
+        if self.selected_edges(at).iter().any(is_hidden_from_one) {
+            return true;
+        }
         View::named_by(self.filter).any(|view| {
             let subjects = stored_range(&view.range(self.filter));
             records_at(self.state, &subjects, at)
@@ -181,7 +245,22 @@ impl<'a> Rows<'a> {
 }
 
 fn may_read(viewer: Option<&Viewer>, key: &Key) -> bool {
-    viewer.is_none_or(|it| it.may_read(key.clone()))
+    let Some(viewer) = viewer else { return true };
+    match key.id::<Path>() {
+        Some(id) if id.from.network != id.to.network => {
+            may_read_set(viewer, &id.from.network) && may_read_set(viewer, &id.to.network)
+        }
+        _ => viewer.may_read(key.clone()),
+    }
+}
+
+/// A path reveals the owners at both ends.
+fn may_read_edge(viewer: Option<&Viewer>, edge: &EdgeId) -> bool {
+    viewer.is_none_or(|viewer| edge.ends().iter().all(|end| may_read_set(viewer, end.set())))
+}
+
+fn may_read_set(viewer: &Viewer, set: &Name) -> bool {
+    viewer.may_read(KeyRange::in_network(Kind::Partition, set).first())
 }
 
 impl Source for AtRevision<'_> {

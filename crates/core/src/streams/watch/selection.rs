@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    changed_rows::ChangedRows,
+    changed_rows::{ChangedRows, SET_PATHS},
     deletions::missed_nothing,
     family,
     rows::Rows,
@@ -144,10 +144,13 @@ impl Selection {
             }
         }
         topic.subjects.extend(self.views().map(|view| ChangedRows::subject_of(view, &self.filter)));
+        if self.filter.kinds.contains(&Kind::Path) {
+            topic.subjects.push(Subject::new(Facet::Rows(View::Paths), SET_PATHS));
+        }
         topic
     }
 
-    /// Returns disjoint ranges that hold all selected records of a state, in key order.
+    /// Returns disjoint ranges that hold all selected records of a state, in key order. The paths of sets are in none.
     #[must_use]
     pub fn snapshot_ranges(&self, state: &State) -> Vec<KeyRange> {
         let Filter { network, partition, worker, .. } = &self.filter;
@@ -188,6 +191,11 @@ impl Selection {
     pub fn can_start_at(&self, from: Revision, state: &State) -> bool {
         from >= state.history.oldest()
             || (missed_nothing(state, self.dependencies().into_values(), from)
+                && missed_nothing(
+                    state,
+                    Rows::new(state, &self.filter, None).set_inputs(from),
+                    from,
+                )
                 && missed_nothing(
                     state,
                     self.lookups(state, from),
@@ -265,6 +273,9 @@ impl Selection {
         for key in owned.chain(state.expected_at(worker)) {
             if let Some(id) = key.as_partition().filter(|_| !self.related.is_empty()) {
                 keys.extend(family::dependents(state, &id, state.revision));
+            }
+            if key.kind == Kind::Partition {
+                keys.insert(Key { kind: Kind::Holding, bytes: key.bytes.clone() });
             }
             keys.insert(key.clone());
         }

@@ -104,7 +104,7 @@ impl Topic {
             if let Facet::Rows(view) = subject.facet
                 && let Some(index) = state.history.index_for_views(event)
             {
-                weight += index.rows(view).get()?.count();
+                weight += index.rows(view).get()?.count()?;
             }
         }
         Some(weight)

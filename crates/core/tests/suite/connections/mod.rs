@@ -1,6 +1,7 @@
 //! Connections under random reports, retries and changes of who owns what.
 
 mod links;
+mod sets;
 
 use std::collections::BTreeMap;
 

@@ -6,7 +6,8 @@
 //! ```
 //!
 //! Invariants: a partition leaves only for a worker on which it fits, so none becomes unowned. Only a dead link starts a
-//! move, while suspect ones count as broken at the target, so nothing moves back and forth with a flapping link.
+//! move, while suspect ones count as broken at the target, so nothing moves back and forth with a flapping link. A link of
+//! sets is free only once all senders or all receivers have left it, so only one of its workers is emptied at a time.
 
 use std::{
     cmp::Reverse,
@@ -29,6 +30,7 @@ struct Stranded {
     partition: u32,
     home: u32,
     link: (u32, u32),
+    is_of_set: bool,
 }
 
 /// The stranded members of each anti-affinity group.
@@ -56,12 +58,15 @@ impl Groups {
 /// Returns the partitions to which a partition's connections are on broken links.
 fn cut_off(usage: &Usage<'_>, partition: u32) -> impl Iterator<Item = u32> {
     let cuts = usage.of(partition).into_iter().flat_map(move |it| usage.each_cut(partition, it));
-    cuts.filter(|it| it.trust > Trust::Doubtful).map(|it| it.neighbor)
+    cuts.filter(|it| it.trust > Trust::Doubtful).filter_map(|it| it.neighbor)
 }
 
 /// Makes the moves.
 pub(crate) fn detour(draft: &mut Draft<'_>) {
     let (stranded, moves) = (stranded(draft), draft.moves.len());
+    if stranded.is_empty() {
+        return;
+    }
     let groups = Groups::of(&draft.usage, &stranded);
     // In a swap, a member of a group passes a worker with broken links. A partial repair of the group would move it back.
     move_singly(draft, &stranded, |usage, partition, to| {
@@ -84,24 +89,49 @@ fn move_singly(
     stranded: &[Stranded],
     accepts: impl Fn(&Usage<'_>, u32, u32) -> bool,
 ) {
+    let mut emptied = left_by_stranded(draft);
     for one in stranded {
-        let is_open = may_move(draft, one.partition) && !draft.is_out_of_budget(one.home);
-        let is_dead = |it: Cut| it.trust == Trust::Dead;
-        if is_open
-            && draft.usage.each_cut(one.partition, one.home).any(is_dead)
+        // The workers whose partitions come later must know that this one is emptied, even if it has to wait for its budget.
+        let must_decide = one.is_of_set && !emptied.contains(&one.home);
+        let has_budget = !draft.is_out_of_budget(one.home);
+        let needs_move = |cut: Cut| {
+            let is_left_by_far_end = cut.far_worker.is_some_and(|far| emptied.contains(&far));
+            cut.trust == Trust::Dead && !(one.is_of_set && is_left_by_far_end)
+        };
+        if may_move(draft, one.partition)
+            && (has_budget || must_decide)
+            && draft.usage.each_cut(one.partition, one.home).any(needs_move)
             && let Some(to) = better_worker(draft, *one)
             && accepts(&draft.usage, one.partition, to)
         {
-            draft.shift_within_budget(one.partition, to, reason(draft, *one));
+            emptied.insert(one.home);
+            if has_budget {
+                draft.shift_within_budget(one.partition, to, reason(draft, *one));
+            }
         }
     }
+}
+
+/// Returns the workers that a partition is leaving, in this plan or by an earlier one, while it has a dead link there.
+fn left_by_stranded(draft: &Draft<'_>) -> BTreeSet<u32> {
+    let view = draft.usage.view;
+    let earlier = view.sums.leaving.iter().filter_map(|partition| {
+        let home = view.partitions[*partition as usize].leaving.as_ref()?;
+        Some((*partition, view.worker(home)?))
+    });
+    let planned = draft.moves.iter().filter_map(|step| Some((step.partition, step.from?)));
+    let is_stranded = |(partition, home): &(u32, u32)| {
+        draft.usage.each_cut(*partition, *home).any(|cut| cut.trust == Trust::Dead)
+    };
+    earlier.chain(planned).filter(is_stranded).map(|(_, home)| home).collect()
 }
 
 /// Plans the shortest chain. Returns whether there is one.
 fn move_chain(draft: &mut Draft<'_>, stranded: &[Stranded], groups: &Groups) -> bool {
     let mut search = Search { draft, groups, chain: Vec::new(), tries: 0 };
-    let mut starts =
-        (2..=CHAIN_MAX).flat_map(|length| stranded.iter().map(move |it| (length, *it)));
+    // A chain follows single connections, which sets do not have.
+    let connected = || stranded.iter().filter(|it| !it.is_of_set);
+    let mut starts = (2..=CHAIN_MAX).flat_map(|length| connected().map(move |it| (length, *it)));
     let Some((_, one)) = starts.find(|(length, it)| search.relocate(it.partition, *length)) else {
         return false;
     };
@@ -130,12 +160,12 @@ fn stranded(draft: &Draft<'_>) -> Vec<Stranded> {
     for &home in avoided.blame.keys().filter(|it| usage.view.is_active(**it)) {
         for &partition in usage.members(home) {
             let cut = usage.each_cut(partition, home).find(|it| it.trust == Trust::Dead);
-            let Some((cut, other)) = cut.and_then(|it| Some((it, usage.of(it.neighbor)?))) else {
+            let Some((cut, other)) = cut.and_then(|it| Some((it, it.far_worker?))) else {
                 continue;
             };
             let link = if cut.is_outgoing { (home, other) } else { (other, home) };
             *sizes.entry(home).or_default() += usage.size(partition, &draft.totals).max(1);
-            all.push(Stranded { partition, home, link });
+            all.push(Stranded { partition, home, link, is_of_set: cut.neighbor.is_none() });
         }
     }
     all.sort_by_key(|it| {
@@ -164,7 +194,7 @@ fn better_worker(draft: &Draft<'_>, Stranded { partition, home, .. }: Stranded) 
     let (usage, isolated) = (&draft.usage, &draft.usage.view.ties.avoided.isolated);
     let before = usage.cuts(partition, home).broken;
     // What it leaves behind on an isolated worker follows it.
-    let follows = |it: Cut| it.trust == Trust::Doubtful || usage.of(it.neighbor) == Some(home);
+    let follows = |it: Cut| it.trust == Trust::Doubtful || it.far_worker == Some(home);
     let is_better = |to: &u32| match usage.cuts(partition, *to).broken {
         0 => true,
         _ if isolated.contains(to) => false,

@@ -1,13 +1,16 @@
 //! Which links between workers placement keeps connections off, and what that means for one partition on one worker.
 //!
-//! Everything derives from the link records and the time. The cost is linear in the links of the affected workers, and
-//! nothing while no link is in trouble.
+//! Everything derives from the link records and the time. The cost is linear in the links of the affected workers and in the
+//! edges of sets, and nothing while no link is in trouble.
+//!
+//! The other end of a connection of sets counts where the state has it, and not where a plan would put it: it may be a whole
+//! set, in another fleet.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
-    Link, LinkId, LinkState, Name, State,
-    internal::link::{Trust, incoming, outgoing, troubled},
+    Edge, EdgeEnd, Link, LinkId, LinkState, Name, State,
+    internal::link::{Trust, hosts, incoming, outgoing, troubled},
 };
 
 use super::usage::Usage;
@@ -21,6 +24,8 @@ const OUTAGE_LINKS_MIN: usize = 3;
 pub(crate) struct AvoidedLinks {
     /// The links, and why.
     pub(crate) links: BTreeMap<LinkId, Trust>,
+    /// For each worker, the ends of edges whose partitions would use such links there.
+    pub(crate) barriers: BTreeMap<Name, BTreeMap<EdgeEnd, BTreeSet<LinkId>>>,
     /// Whether so many are broken that the network is at fault, and moving partitions would only add to the trouble.
     pub(crate) is_outage: bool,
     /// The workers that most of their senders cannot reach, each with the number of those.
@@ -53,8 +58,44 @@ impl AvoidedLinks {
         unreachable
             .retain(|name, failed| incoming(state, name).filter(works).nth(*failed - 1).is_none());
         mute.retain(|name, failed| outgoing(state, name).filter(works).nth(*failed - 1).is_none());
-        Self { links, is_outage: is_outage(state), unreachable, mute }
+        let barriers = barriers(state, &links);
+        Self { links, barriers, is_outage: is_outage(state), unreachable, mute }
     }
+}
+
+/// A link bars the receivers of an edge from its receiving worker while its sending worker has a sender, and conversely.
+fn barriers(
+    state: &State,
+    links: &BTreeMap<LinkId, Trust>,
+) -> BTreeMap<Name, BTreeMap<EdgeEnd, BTreeSet<LinkId>>> {
+    let mut barriers = BTreeMap::<Name, BTreeMap<EdgeEnd, BTreeSet<LinkId>>>::new();
+    if links.is_empty() {
+        return barriers;
+    }
+    let mut by_sender = BTreeMap::<&Name, Vec<&LinkId>>::new();
+    let mut by_receiver = BTreeMap::<&Name, Vec<&LinkId>>::new();
+    for id in links.keys() {
+        by_sender.entry(&id.from).or_default().push(id);
+        by_receiver.entry(&id.to).or_default().push(id);
+    }
+
+    let mut bar = |worker: &Name, end: &EdgeEnd, link: &LinkId| {
+        let ends = barriers.entry(worker.clone()).or_default();
+        ends.entry(end.clone()).or_default().insert(link.clone());
+    };
+    for (edge, _) in state.all::<Edge>() {
+        for sender in hosts(state, &edge.from) {
+            for link in by_sender.get(sender).into_iter().flatten() {
+                bar(&link.to, &edge.to, link);
+            }
+        }
+        for receiver in hosts(state, &edge.to) {
+            for link in by_receiver.get(receiver).into_iter().flatten() {
+                bar(&link.from, &edge.from, link);
+            }
+        }
+    }
+    barriers
 }
 
 fn count(names: impl Iterator<Item = Name>) -> BTreeMap<Name, usize> {
@@ -66,7 +107,7 @@ fn count(names: impl Iterator<Item = Name>) -> BTreeMap<Name, usize> {
 /// Returns whether at least half of the links that the affected workers use are broken, and no one worker explains that.
 #[must_use]
 pub fn is_outage(state: &State) -> bool {
-    let is_used = |(id, it): &(LinkId, &Link)| !id.is_local() && it.connections > 0;
+    let is_used = |(id, it): &(LinkId, &Link)| !id.is_local() && it.is_used();
     let broken = troubled(state).filter(is_used).filter(|(_, it)| it.state() == LinkState::Broken);
     let broken: Vec<LinkId> = broken.map(|(id, _)| id).collect();
     let affected = count(broken.iter().flat_map(|it| [it.from.clone(), it.to.clone()]));
@@ -84,6 +125,8 @@ pub fn is_outage(state: &State) -> bool {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Avoided {
     pub(crate) links: BTreeMap<(u32, u32), Trust>,
+    /// By worker: what the partitions at the ends of edges would suffer there.
+    barriers: BTreeMap<u32, BTreeMap<EdgeEnd, Vec<Cut>>>,
     /// The number of avoided links of each worker that has any.
     pub(crate) blame: BTreeMap<u32, usize>,
     /// Whether partitions move off dead links.
@@ -103,6 +146,17 @@ impl Avoided {
             if let [Some(from), Some(to)] = ends {
                 all.links.insert((from, to), *trust);
             }
+        }
+        for (name, ends) in &avoided.barriers {
+            let Some(worker) = view.worker(name) else { continue };
+            let cut = |link: &LinkId| {
+                let is_outgoing = link.from == *name;
+                let far_worker = view.worker(if is_outgoing { &link.to } else { &link.from });
+                Cut { neighbor: None, far_worker, is_outgoing, trust: avoided.links[link] }
+            };
+            let cuts =
+                ends.iter().map(|(end, links)| (end.clone(), links.iter().map(cut).collect()));
+            all.barriers.insert(worker, cuts.collect());
         }
         for (names, numbers) in
             [(&avoided.unreachable, &mut all.unreachable), (&avoided.mute, &mut all.mute)]
@@ -135,11 +189,13 @@ pub(crate) struct Cuts {
     doubtful: u32,
 }
 
-/// One connection of a partition on an avoided link.
+/// One connection of a partition on an avoided link. In a set, it stands for all that the partition has on that link.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Cut {
-    /// The partition at the other end.
-    pub(crate) neighbor: u32,
+    /// The partition at the other end, in a network.
+    pub(crate) neighbor: Option<u32>,
+    /// The worker at the other end, if the view has it.
+    pub(crate) far_worker: Option<u32>,
     pub(crate) is_outgoing: bool,
     pub(crate) trust: Trust,
 }
@@ -150,15 +206,22 @@ impl Usage<'_> {
         let avoided = &self.view.ties.avoided;
         let connections =
             (!avoided.blame.is_empty()).then(|| self.view.adjacency.connections(partition));
-        connections.into_iter().flatten().filter_map(move |(neighbor, is_outgoing)| {
-            let (here, there) = (Some(worker), self.of(neighbor));
-            let trust = if is_outgoing {
-                avoided.distrust(here, there)
-            } else {
-                avoided.distrust(there, here)
-            }?;
-            Some(Cut { neighbor, is_outgoing, trust })
-        })
+        let in_network =
+            connections.into_iter().flatten().filter_map(move |(neighbor, is_outgoing)| {
+                let (here, there) = (Some(worker), self.of(neighbor));
+                let trust = if is_outgoing {
+                    avoided.distrust(here, there)
+                } else {
+                    avoided.distrust(there, here)
+                }?;
+                Some(Cut { neighbor: Some(neighbor), far_worker: there, is_outgoing, trust })
+            });
+
+        let of_sets = avoided.barriers.get(&worker).into_iter().flat_map(move |barriers| {
+            let ends = EdgeEnd::including(&self.view.partitions[partition as usize].id);
+            ends.into_iter().filter_map(|end| barriers.get(&end)).flatten().copied()
+        });
+        in_network.chain(of_sets)
     }
 
     pub(crate) fn cuts(&self, partition: u32, worker: u32) -> Cuts {

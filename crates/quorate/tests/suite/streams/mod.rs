@@ -2,4 +2,5 @@
 
 mod cost;
 mod follow;
+mod set_paths;
 mod views;

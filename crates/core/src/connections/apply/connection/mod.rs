@@ -14,7 +14,10 @@ pub(crate) use self::{
     reports::{report, validate},
     retries::{manage, retry},
 };
-use super::link::{Links, carrier};
+use super::{
+    edge,
+    link::{Links, carrier},
+};
 use crate::{
     base::{
         key::{ConnectionId, Key, Kind},
@@ -33,7 +36,7 @@ use crate::{
     streams::event::Change,
 };
 
-/// Updates connection statuses and links after the command's changes to owners, networks and workers. This is the only
+/// Updates connection statuses, edges and links after the command's changes to owners, networks and workers. This is the only
 /// place that creates or deletes a status.
 pub(crate) fn update_statuses(draft: &mut Draft<'_>) {
     let state = draft.state();
@@ -73,6 +76,7 @@ pub(crate) fn update_statuses(draft: &mut Draft<'_>) {
             reconcile_status(draft, &mut links, id, [&versions[&id.from], &versions[&id.to]]);
         }
     }
+    edge::settle(draft, &mut links);
     links.write(draft);
 }
 

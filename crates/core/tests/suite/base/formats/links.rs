@@ -1,9 +1,9 @@
 //! Links: their commands and records.
 
 use quorate_core::{
-    Command, ConnectionObservation, Epoch, Key, Link, LinkEnd, LinkId, LinkReport, LinkState,
-    Record, RestoreEpoch, Revision, SessionId,
-    fixtures::name,
+    Command, ConnectionObservation, Edge, EdgeEnd, EdgeId, Epoch, Key, Link, LinkEnd, LinkId,
+    LinkReport, LinkState, PeerReport, Record, RestoreEpoch, Revision, SessionId,
+    fixtures::{name, partition},
     internal::{link::LinkCommand, policy::PolicyRecord},
 };
 
@@ -33,4 +33,19 @@ pub(super) fn add(golden: &mut Golden) {
     (policy.faults.of_sender, policy.faults.of_receiver, policy.faults.is_disputed) =
         (true, true, true);
     golden.add("links.records", &(Key::of::<Link>(&id), links, Record::Policy(policy.into())));
+
+    let edge = EdgeId::new(EdgeEnd::Set(name("a")), EdgeEnd::Partition(partition("b/acme")));
+    let peers = vec![PeerReport::new(partition("b/acme"), 74, ConnectionObservation::Up)];
+    let commands = [
+        LinkCommand::Connect(edge.clone()),
+        LinkCommand::Disconnect(edge.clone()),
+        LinkCommand::ReportPeers(session, peers),
+    ];
+    golden.add("links.of_sets.commands", &commands.map(Command::Link));
+    let mut record = Edge::default();
+    record.since_ms = 3;
+    let mut link = Link::default();
+    link.carries_sets = true;
+    let records = [Record::Edge(record.into()), Record::Link(link.into())];
+    golden.add("links.of_sets.records", &(Key::of::<Edge>(&edge), records));
 }

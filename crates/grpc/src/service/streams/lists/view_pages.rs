@@ -69,6 +69,8 @@ pub(super) struct Listing<'a> {
     pub(super) header: v1::ResponseHeader,
     /// The subjects of this page and of all later ones.
     pub(super) subjects: KeyRange,
+    /// Where this page begins.
+    start: Cursor,
     query: &'a Query,
     bytes_max: usize,
 }
@@ -113,7 +115,9 @@ pub(super) async fn serve<R: Message + 'static>(
         let log_index = token.as_ref().map_or(header.log_index, |it| it.log_index);
         let header = v1::ResponseHeader { revision: at.get(), log_index, ..header };
         let subjects = query.subjects(token.as_ref());
-        respond(&Listing { state, rows, at, header, subjects, query: &query, bytes_max })
+        let start = token.as_ref().map(|it| Cursor { section: it.section, key: it.key.clone() });
+        let start = start.unwrap_or_default();
+        respond(&Listing { state, rows, at, header, subjects, start, query: &query, bytes_max })
     };
     caller.fit(|| run(reader, caller, needs, cost, read.clone())).await
 }
@@ -128,6 +132,10 @@ impl Query {
         match self.cost {
             Cost::Row => None,
             Cost::Indexed => Some(PART),
+            // The paths of sets have no subjects that could be counted.
+            _ if self.view == View::Paths && state.records_of(Kind::Edge).next().is_some() => {
+                Extent::ALL.cost(state, &self.subjects(None)).max(Some(PART))
+            }
             // Without a network or pool, roles may hide any number of rows.
             Cost::Page if !self.parent.is_empty() => {
                 Extent::page(self.size()).cost(state, &self.subjects(None))
@@ -190,8 +198,13 @@ impl Listing<'_> {
     pub(super) fn page<M: Message>(&self, show: impl Fn(&Record) -> Option<M>) -> (Vec<M>, String) {
         let rows = self.rows.list(self.query.view, &self.subjects, self.at);
         let shown = rows.filter_map(|(key, row)| Some((key.bytes, Some(show(&row.value)?))));
-        let mut pager = Pager::new(Cursor::default(), self.query.size() as usize, self.bytes_max);
-        let page = pager.section(|_| shown);
+        let mut pager = Pager::new(self.start.clone(), self.query.size() as usize, self.bytes_max);
+        let mut page = pager.section(|_| shown);
+        page.extend(pager.section(|bytes| {
+            let keys = self.rows.set_paths(&Key { kind: Kind::Path, bytes }, self.at);
+            let rows = keys.filter_map(|key| self.rows.get(&key, self.at).map(|row| (key, row)));
+            rows.map(|(key, row)| (key.bytes, show(&row.value)))
+        }));
 
         let v1::ResponseHeader { cluster_id, restore_epoch, revision, log_index, .. } = self.header;
         let next = pager.next.map(|Cursor { section, key }| {

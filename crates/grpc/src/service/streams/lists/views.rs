@@ -14,7 +14,11 @@ use quorate_core::{
 use quorate_plan::internal::{describe_holds, describe_waits};
 use quorate_proto::{
     ConvertError, ErrorDetails, Reason,
-    convert::{name, write::partition_id},
+    convert::{
+        connection::{self, path_id},
+        name,
+        write::partition_id,
+    },
     v1,
 };
 use tonic::{Request, Response, Status};
@@ -145,20 +149,43 @@ pub(in crate::service) async fn paths(
     let (mut request, caller) = reader.open(request);
     let mut filter =
         Filter { network: optional(&request.network, "network")?, ..Filter::default() };
+    let mut one = None;
     match &request.only {
         Some(Only::Partition(text)) => select_partition(&mut filter, text)?,
         Some(Only::Worker(text)) => filter.worker = Some(name(text, "worker")?),
+        Some(Only::Connection(text)) => {
+            let id = path_id(text, "connection")?;
+            filter.network.get_or_insert_with(|| id.from.network.clone());
+            one = Some(id);
+        }
         _ => {}
     }
+    let mut states = Vec::new();
+    for (at, number) in request.states.iter().enumerate() {
+        let state = connection::state(*number);
+        states.push(state.map_err(|error| error.within(&format!("states[{at}]")))?);
+    }
 
-    let cost = if request.only.is_some() { Cost::Indexed } else { Cost::Page };
+    let cost = match request.only {
+        Some(Only::Connection(_)) => Cost::Row,
+        Some(_) => Cost::Indexed,
+        None if states.is_empty() => Cost::Page,
+        None => Cost::Scan,
+    };
     let parent = set_or_network(&filter);
     let query = query!(request, View::Paths, filter, parent, cost);
-    let respond = |listing: &Listing<'_>| {
+    let respond = move |listing: &Listing<'_>| {
+        let is_wanted = |path: &&Path| states.is_empty() || states.contains(&path.state);
+        let show = |row: &Record| Path::of(row).filter(is_wanted).map(v1::Path::from);
         let mut response =
             v1::ListPathsResponse { header: Some(listing.header), ..Default::default() };
-        (response.paths, response.next_page_token) =
-            listing.page(|row| Path::of(row).map(v1::Path::from));
+        if let Some(id) = &one {
+            let row = listing.rows.get(&Key::of::<Path>(id), listing.at);
+            let missing = || ErrorDetails::new(Reason::NotFound, format!("no connection {id}"));
+            response.paths.extend(show(&row.ok_or_else(missing)?.value));
+        } else {
+            (response.paths, response.next_page_token) = listing.page(show);
+        }
         Ok(response)
     };
     serve(reader, &caller, query, respond).await.map(Response::new)
