@@ -13,7 +13,6 @@ use quorate_proto::{
     ConvertError, Reason, sort_by_id,
     v1::{self, list_page_request, list_page_response, list_service_client::ListServiceClient},
 };
-use tokio::time::Instant;
 use tonic::Status;
 
 use super::{Call, Carried, Operation, Response, Safety, snapshot_read};

@@ -50,11 +50,11 @@ impl Operation for ReportPeers {
     rpc!(Repeatable, holder_service_client::HolderServiceClient.report_peers(ReportPeersRequest) -> HolderResponse);
 
     fn request(&self, carried: Carried) -> Self::Request {
-        let mut request = v1::ReportPeersRequest::default();
-        request.session = Some(self.session.into());
-        request.peers = self.reports.iter().map(message).collect();
-        request.context = carried.context;
-        request
+        v1::ReportPeersRequest {
+            session: Some(self.session.into()),
+            peers: self.reports.iter().map(message).collect(),
+            context: carried.context,
+        }
     }
 
     fn read(&self, answer: Self::Answer) -> Result<Vec<String>, ConvertError> {
@@ -63,14 +63,15 @@ impl Operation for ReportPeers {
 }
 
 fn message(report: &PeerReport) -> v1::PeerReport {
-    let mut message = v1::PeerReport::default();
-    message.partition = report.partition.to_string();
-    message.token = report.token;
-    message.seen = Some(match &report.seen {
+    let seen = match &report.seen {
         ConnectionObservation::Up => v1::peer_report::Seen::Up(true),
         ConnectionObservation::Broken(error) => v1::peer_report::Seen::Broken(error.clone()),
-    });
-    message
+    };
+    v1::PeerReport {
+        partition: report.partition.to_string(),
+        token: report.token,
+        seen: Some(seen),
+    }
 }
 
 /// The observations that a holder has yet to send, at most one for each shard. Clones share them.

@@ -9,6 +9,7 @@ mod changes;
 mod dead_letters;
 mod deployments;
 mod directory;
+mod grants;
 mod identity;
 mod joining;
 mod lag;

@@ -276,3 +276,18 @@ async fn a_suspend_beyond_the_lease_discards_the_pending_events() {
     let event = next(&mut ownership).await.unwrap();
     assert!(matches!(event, OwnershipEvent::SessionLost(SessionLoss::Unheard)), "{event:?}");
 }
+
+#[tokio::test(crate = "simulated")]
+async fn a_worker_watches_all_kinds_on_a_coordinator_that_does_not_know_holdings() {
+    let unknown = quorate_proto::ConvertError::new("filter.kinds[1]", "unknown kind 31");
+    let granted = snapshot(3, vec![partition(0, 3, v1::PartitionState::Assigned)]);
+    let one = Coordinator::new([
+        Step::Answer(header(2)),
+        Step::Fail(unknown.into()),
+        Step::Stream(vec![message(granted, Some(3))], End::Hang),
+    ]);
+    let mut ownership = own(&without_deduplication(&[one.endpoint()]));
+    assert_eq!(next_events(&mut ownership, 2).await, ["registered 0.1", "assigned net/0 0.3"]);
+    let filter = one.watches()[1].filter.clone().unwrap();
+    assert_eq!((filter.kinds, filter.worker), (vec![], "w1".to_owned()));
+}

@@ -3,7 +3,9 @@
 mod background;
 mod keeping;
 mod named_sets;
+mod needs;
 mod outages;
+mod peers;
 mod periodic_saves;
 mod policies;
 mod replaced_sets;

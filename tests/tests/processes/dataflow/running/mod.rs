@@ -1,6 +1,5 @@
 //! Networks that run on workers, in a cluster in this process.
 
-mod grants;
 mod leaders;
 mod load;
 mod outgrown;

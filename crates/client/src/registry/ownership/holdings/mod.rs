@@ -16,8 +16,8 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use quorate_core::{
-    Epoch, Holding, Key, Name, Owner, Partition, PartitionId, PartitionState, Record,
-    RecordValue as _, Replicas, store::mutation::InternalMutation,
+    Holding, Key, Name, Owner, Partition, PartitionId, PartitionState, Record, RecordValue as _,
+    Replicas, store::mutation::InternalMutation,
 };
 use quorate_proto::convert::WatchEvent;
 use tokio::time::Instant;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use proptest::{collection::vec, prelude::*};
-use quorate_core::{PlacedProcess, Resources, RestoreEpoch, Revision, SessionId, Versioned};
+use quorate_core::{Epoch, PlacedProcess, Resources, RestoreEpoch, Revision, SessionId, Versioned};
 use quorate_proto::convert::WatchedChange;
 
 use super::*;

@@ -8,11 +8,14 @@ use quorate_core::{Partition, PartitionState, RestoreEpoch, Revision, SessionId}
 use super::*;
 use crate::sessions::session::{BootClock, Lease, SessionLoss};
 
+const GRACE: Duration = Duration::from_secs(4);
+
 #[derive(Debug, Clone, Copy)]
 enum Input {
     Grant,
     Request,
     CancelMove,
+    Revoke,
     LoseSession,
     Succeed,
     Fail,
@@ -33,6 +36,7 @@ fn input() -> impl Strategy<Value = Input> {
         6 => Just(Input::Grant),
         4 => Just(Input::Request),
         3 => Just(Input::CancelMove),
+        1 => Just(Input::Revoke),
         1 => Just(Input::LoseSession),
         8 => Just(Input::Succeed),
         8 => Just(Input::Fail),
@@ -74,7 +78,7 @@ struct Model {
     /// The directive that the host has yet to answer.
     open: Option<Step>,
     has_state: bool,
-    /// Whether the session has ended or the host insists, since the last grant.
+    /// Whether the session has ended, the host insists or a grace period has ended, since the last grant.
     may_lose: bool,
 }
 
@@ -90,7 +94,13 @@ impl Model {
                 lifecycle.apply(OwnershipEvent::Assigned(self.partition.clone()), now);
             }
             (Input::Request, true) => lifecycle.apply(OwnershipEvent::ReleaseRequested(it), now),
-            (Input::CancelMove, true) => lifecycle.apply(OwnershipEvent::Changed(it), now),
+            (Input::CancelMove, true) if it.release_by.is_none() => {
+                lifecycle.apply(OwnershipEvent::Changed(it), now)
+            }
+            (Input::Revoke, true) => {
+                self.partition.release_by.get_or_insert(now + GRACE);
+                lifecycle.apply(OwnershipEvent::ReleaseRequested(self.partition.clone()), now);
+            }
             (Input::LoseSession, _) => {
                 lifecycle.apply(OwnershipEvent::SessionLost(SessionLoss::Closed), now)
             }
@@ -114,6 +124,7 @@ impl Model {
             (Input::Suspension, _) if lifecycle.keeps_state => lifecycle.suspend(),
             (Input::Wait(ms), _) => {
                 self.now += Duration::from_millis(ms);
+                self.may_lose |= it.release_by.is_some_and(|at| at <= self.now);
                 lifecycle.tick(self.now);
             }
             (Input::Succeed | Input::Fail, _) => self.answer(matches!(input, Input::Succeed)),
@@ -157,10 +168,13 @@ impl Model {
             );
             match step {
                 Step::Load => assert!(self.open.is_none() && !self.has_state, "a second load"),
-                Step::Resume => assert!(
-                    matches!(self.open, None | Some(Step::Quiesce)) && self.has_state,
-                    "it may be saved"
-                ),
+                Step::Resume => {
+                    assert!(
+                        matches!(self.open, None | Some(Step::Quiesce)) && self.has_state,
+                        "it may be saved"
+                    );
+                    assert!(self.partition.release_by.is_none(), "it is revoked");
+                }
                 Step::Quiesce | Step::Save { .. } => assert!(self.has_state, "nothing to save"),
                 _ => {}
             }
@@ -280,4 +294,39 @@ fn a_removed_partition_is_released_after_failed_and_slow_saves_without_a_loss() 
     assert!(matches!(lifecycle.notices.last(), Some(Notice::Release(_))));
     let is_loss = |notice: &Notice| matches!(notice, Notice::Report(_, Report::StateLost(_)));
     assert!(!lifecycle.notices.iter().any(is_loss));
+}
+
+#[test]
+fn every_host_that_does_not_answer_a_revocation_is_stopped_within_a_second_of_its_grace_period() {
+    for (keeps_state, awaits_saves, is_loaded) in [
+        (true, false, true),
+        (false, false, true),
+        (true, true, true),
+        (false, true, true),
+        (true, true, false),
+    ] {
+        let mut lifecycle = Lifecycle::new(&HolderOptions {
+            reports_loads: true,
+            keeps_state,
+            awaits_saves,
+            force_stop_after: None,
+            ..HolderOptions::default()
+        });
+        let mut held = partition(1);
+        let revoked_at = Instant::now();
+        lifecycle.apply(OwnershipEvent::Assigned(held.clone()), revoked_at);
+        if is_loaded {
+            lifecycle.loaded(held.id(), held.epoch(), revoked_at);
+        }
+        held.release_by = Some(revoked_at + GRACE);
+        lifecycle.apply(OwnershipEvent::ReleaseRequested(held), revoked_at);
+
+        let mut now = revoked_at;
+        while !matches!(lifecycle.directives.back(), Some(Directive::Own(_, _, Step::Overdue(_)))) {
+            now = lifecycle.wake_at().expect("a timer runs");
+            lifecycle.tick(now);
+        }
+        let waited = now - revoked_at;
+        assert!((GRACE..=GRACE + Duration::from_secs(1)).contains(&waited), "{waited:?}");
+    }
 }

@@ -42,3 +42,23 @@ async fn the_first_write_waits_until_a_new_cluster_has_raised_its_level() {
     written.unwrap();
     assert!(began.elapsed() < Duration::from_secs(2));
 }
+
+#[tokio::test(crate = "simulated")]
+async fn a_request_whose_new_fields_an_old_coordinator_would_drop_is_not_sent() {
+    let one = Coordinator::new([]);
+    one.set_levels(12, 12);
+    let client = client(&[one.endpoint()]);
+    let set = "carts".parse().unwrap();
+    let shard = [quorate_core::PartitionId::parse("carts/0").unwrap()];
+
+    for error in [
+        client.create_shard_set(&set, 1, Default::default()).needs([("gpu", 1)]).await.unwrap_err(),
+        client.update_shard_set(&set, Default::default()).pool("gpus").await.unwrap_err(),
+        client.pin_partitions(&shard, None).alone().await.unwrap_err(),
+        client.drain_workers([("host", "m7")]).await.unwrap_err(),
+    ] {
+        assert_eq!(error.reason(), Some(Reason::LevelTooLow));
+        assert!(error.message().contains("needs 0.7.0 or later"), "{error}");
+    }
+    assert!(one.asked().is_empty());
+}
