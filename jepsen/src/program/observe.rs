@@ -9,9 +9,9 @@ use std::{
 };
 
 use anyhow::{anyhow, ensure};
-use quorate_client::{Client, Start, WatchEvent, WatchOptions};
+use quorate_client::{Client, Start, WatchEvent, WatchOptions, WatchedChange};
 use quorate_core::{
-    Allocation, Change, Filter, Kind, Link, MemberId, OwnerState, Partition, PartitionState,
+    Allocation, Filter, Kind, Link, MemberId, OwnerState, Partition, PartitionState,
     PartitionStatus, Record, RecordValue as _, Revision, WorkerState,
 };
 use tokio::sync::watch;
@@ -139,7 +139,7 @@ pub(super) async fn registry(
 }
 
 /// Returns `None` unless the change is that of a partition's allocation.
-fn pooled(change: &Change) -> Option<ProgramEvent> {
+fn pooled(change: &WatchedChange) -> Option<ProgramEvent> {
     let allocation = Allocation::of(&change.current.as_ref()?.value)?;
     let quorate_core::Holder::Partition(partition) = &allocation.holder else { return None };
     Some(ProgramEvent::Pooled {
@@ -150,7 +150,7 @@ fn pooled(change: &Change) -> Option<ProgramEvent> {
 }
 
 /// Returns `None` unless the change is that of a link.
-fn link(change: &Change) -> Option<ProgramEvent> {
+fn link(change: &WatchedChange) -> Option<ProgramEvent> {
     let id = change.key.id::<Link>()?;
     let link = change.current.as_ref().and_then(|record| Link::of(&record.value));
     Some(ProgramEvent::Link {

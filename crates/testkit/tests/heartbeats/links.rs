@@ -77,9 +77,9 @@ impl Links {
     pub(crate) fn check(&mut self, state: &State) {
         for (id, link) in state.all::<Link>() {
             let shown = match link.state() {
-                LinkState::Unknown => continue,
                 LinkState::Up => Ok(()),
                 LinkState::Broken => Err(link.error().unwrap().to_owned()),
+                _ => continue,
             };
             let observed = self.observed.get(&(link.from.address.clone(), link.to.address.clone()));
             if !observed.is_some_and(|outcomes| outcomes.contains(&shown)) {
