@@ -102,7 +102,7 @@ pub(super) fn recleared(state: &State, seen: Revision) -> BTreeSet<PartitionId> 
 
 /// Returns the pool that a dataflow network names.
 pub(super) fn pool_of_network<'a>(state: &'a State, name: &Name) -> Option<&'a Name> {
-    state.value::<Network>(&Key::network(name))?.spec.policy.pool.as_ref()
+    Network::of(&state.get(&Key::network(name))?.value)?.spec.policy.pool.as_ref()
 }
 
 /// Returns whether a key may hold the options of a set or network.

@@ -1,6 +1,7 @@
 //! Tests of all controllers on shard sets: placement, changes of single partitions, their cost, and conversion.
 
 mod loads;
+mod needs;
 
 use std::collections::{BTreeMap, BTreeSet};
 

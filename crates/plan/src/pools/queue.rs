@@ -11,7 +11,7 @@ use std::{
 
 use quorate_core::{
     Allocation, AllocationId, AllocationState, Holder, Key, KeyRange, Name, Partition, PartitionId,
-    Resources, Set, State,
+    Resources, State,
 };
 
 use super::{service::Service, subtract};
@@ -197,7 +197,7 @@ pub(super) fn holder(allocation: &Allocation) -> Option<&PartitionId> {
 /// Returns the network that requires an allocation. `None` for those of sets, and for those that clients request.
 pub(super) fn network_of<'a>(state: &State, allocation: &'a Allocation) -> Option<&'a Name> {
     let name = &holder(allocation).filter(|_| allocation.required)?.network;
-    state.value::<Set>(&Key::set(name)).is_none().then_some(name)
+    state.get(&Key::set(name)).is_none().then_some(name)
 }
 
 pub(super) fn place(id: &AllocationId, allocation: &Allocation) -> Place {

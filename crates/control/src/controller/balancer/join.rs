@@ -6,11 +6,11 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use quorate_core::{
-    Command, Key, Name, Partition, SessionId, State,
+    Command, Key, Name, SessionId, State,
     internal::{
         owned_by,
         policy::{PolicyCommand, active, digest, is_served, plans_shares},
-        unsettled,
+        started_unsettled,
     },
     registry::plan::{Basis, Move},
     store::rejection::Reason,
@@ -106,8 +106,8 @@ impl Shares {
 
 /// Returns those of `workers` that serve all that was planned for them.
 fn settled(state: &State, workers: &BTreeSet<Name>) -> Vec<(Name, SessionId)> {
-    let moving = unsettled::<Partition>(state);
-    let targets: BTreeSet<&Name> = moving.filter_map(|(.., it)| it.target.as_ref()).collect();
+    let targets: BTreeSet<&Name> =
+        started_unsettled(state).filter_map(|(.., it)| it.target.as_ref()).collect();
     let mut settled = Vec::new();
     for name in workers.iter().filter(|name| !targets.contains(name)) {
         let Some(session) = state.worker(name).and_then(|worker| worker.session) else { continue };

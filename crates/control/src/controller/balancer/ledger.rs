@@ -73,7 +73,8 @@ impl Ledger {
         let rebuilt = |hot| Self::of(state).map(|it| Self { hot, ..it });
         let Some(changes) = changes::since(state, ledger.seen) else { return rebuilt(ledger.hot) };
         // These are most of the changes, and no view reads them.
-        let is_read = |kind| !matches!(kind, Kind::Entry | Kind::ConnectionStatus | Kind::Link);
+        let is_read =
+            |kind| !matches!(kind, Kind::Entry | Kind::ConnectionStatus | Kind::Edge | Kind::Link);
         let recleared: Vec<Key> =
             changes::recleared(state, ledger.seen).iter().map(Key::partition).collect();
         let changed = changes.map(|it| it.key).filter(|it| is_read(it.kind));

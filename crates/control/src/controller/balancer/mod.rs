@@ -202,6 +202,7 @@ fn is_unchanged(state: &State, since: Revision) -> bool {
             Kind::Worker
                 | Kind::Partition
                 | Kind::Connection
+                | Kind::Edge
                 | Kind::Link
                 | Kind::Setting
                 | Kind::Load

@@ -105,7 +105,8 @@ impl Ledger {
             let pools = self.queues.iter().filter(|(_, queue)| queue.depends_on_workers());
             self.dirty.extend(pools.map(|(pool, _)| pool.clone()));
         }
-        self.dirty.extend(self.due_ms.extract_if(.., |_, ms| *ms <= now_ms).map(|(pool, _)| pool));
+        let due = self.due_ms.iter().filter(|(_, at_ms)| **at_ms <= now_ms);
+        self.dirty.extend(due.map(|(pool, _)| pool.clone()));
         self.seen = state.revision();
         self.drop_enforced(state);
     }

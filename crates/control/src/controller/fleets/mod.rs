@@ -13,6 +13,7 @@ mod policies;
 mod replicas;
 mod reports;
 mod room;
+mod set_links;
 mod world;
 
 use std::{collections::BTreeMap, panic};

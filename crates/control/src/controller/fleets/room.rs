@@ -53,7 +53,7 @@ fn a_drain_or_cordon_without_room_keeps_serving_and_ends_when_a_worker_joins() {
         [|world, worker| assert!(world.drain(worker)), World::cordon];
     for take_out in commands {
         let mut world = fleet(3, 24, 64);
-        assert_eq!(without_room(&world.state, &name("w0")), 16);
+        assert_eq!(without_room(&world.state, &[name("w0")]), 16);
         take_out(&mut world, &name("w0"));
         let moved = world.owned_by("w0").len() - 16;
         assert_eq!(world.run(60_000), moved);
@@ -171,5 +171,5 @@ fn a_worker_without_components_gets_and_keeps_no_partition_that_another_declares
     assert_eq!(world.run(60_000), 0);
     let refusal = try_move(&mut world, &owned, Some("later")).unwrap_err();
     assert!(refusal.message.contains("does not declare the component"), "{refusal:?}");
-    assert_eq!(without_room(&world.state, &name("real")), 4);
+    assert_eq!(without_room(&world.state, &[name("real")]), 4);
 }

@@ -12,8 +12,8 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
-    Command, Key, Kind, Name, Partition, PartitionId, PartitionState, Record, Revision, Settings,
-    State, Worker, WorkerState, internal::unsettled, registry::plan::Basis,
+    Command, Key, Kind, Name, PartitionId, PartitionState, Record, Revision, Settings, State,
+    Worker, WorkerState, internal::started_unsettled, registry::plan::Basis,
 };
 use quorate_plan::Strategies;
 
@@ -70,7 +70,7 @@ impl Controller for Janitor {
 
 /// Clears partition targets that name a worker that no longer exists.
 fn forget_targets(state: &State, workers: &BTreeSet<Name>) -> Option<Action> {
-    let waiting = unsettled::<Partition>(state).filter_map(|(key, _, partition)| {
+    let waiting = started_unsettled(state).filter_map(|(key, _, partition)| {
         let gone = partition.target.as_ref().is_some_and(|target| !workers.contains(target));
         let waits = gone
             && matches!(partition.state, PartitionState::Unassigned | PartitionState::Releasing);

@@ -14,6 +14,8 @@ pub(super) enum Source {
     Worker(Name),
     /// A pool. Resources that it does not list come from the worker.
     Pool(Name),
+    /// The named units of a pool, whose number cannot change while a partition runs.
+    Units(Name),
     /// A pool and one of its tenants, which may have a limit.
     Tenant(Name, Name),
     /// A pool that has not yet granted the resources of the instances already running.
@@ -32,7 +34,9 @@ impl fmt::Display for Shortage {
         let resource = &self.resource;
         match &self.source {
             Source::Worker(_) => write!(out, "its worker has enough {resource}"),
-            Source::Pool(pool) => write!(out, "pool {pool} has enough {resource}"),
+            Source::Pool(pool) | Source::Units(pool) => {
+                write!(out, "pool {pool} has enough {resource}")
+            }
             Source::Tenant(pool, tenant) => {
                 write!(out, "tenant {tenant} may have enough {resource} of pool {pool}")
             }
@@ -116,9 +120,7 @@ fn add_pool(all: &mut BTreeMap<Source, Left>, state: &State, name: Name, pool: &
     let is_held = has_starving(state, &name, pool);
     let left = |(resource, has): (&Name, u64)| {
         let granted = in_use.map(|in_use| in_use.granted.get(resource));
-        // A lease keeps its units.
-        let has_units = units_of(state, &name).is_some_and(|it| it.contains_key(resource));
-        (resource.clone(), if is_held || has_units { 0 } else { less(has, granted) })
+        (resource.clone(), if is_held { 0 } else { less(has, granted) })
     };
     let left = pool.capacity.iter().map(left).collect();
     for (tenant, it) in &pool.tenants {
@@ -129,6 +131,8 @@ fn add_pool(all: &mut BTreeMap<Source, Left>, state: &State, name: Name, pool: &
         let left = it.limit.iter().map(left).collect();
         all.insert(Source::Tenant(name.clone(), tenant.clone()), left);
     }
+    let named = units_of(state, &name).into_iter().flat_map(|units| units.keys());
+    all.insert(Source::Units(name.clone()), named.map(|resource| (resource.clone(), 0)).collect());
     all.insert(Source::Pool(name), left);
 }
 
@@ -153,6 +157,7 @@ pub(super) fn sources(state: &State, partition: &PartitionId, owner: Option<&Nam
         let mut required = state.required_by(partition).filter_map(|id| state.allocation(id));
         if required.any(|it| matches!(it.state, AllocationState::Granted(_))) {
             sources.push(Source::Pool(pool.clone()));
+            sources.push(Source::Units(pool.clone()));
             sources.push(Source::Tenant(pool, tenant));
         } else {
             sources.push(Source::Owing(pool));

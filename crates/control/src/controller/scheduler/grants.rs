@@ -14,6 +14,7 @@ use quorate_core::{
         policy,
         replicas::last_copy,
         room::Room,
+        shard_set::set_of,
     },
 };
 use quorate_plan::{
@@ -199,8 +200,7 @@ impl Ledger {
         grants: &mut Vec<Grant>,
     ) {
         let mut incomplete = Vec::new();
-        let pooled = state.pools_named().flat_map(|pool| state.networks_of(pool));
-        for network in pooled.filter(|name| is_assigned_together(state, name)) {
+        for network in pooled_networks(state) {
             let waiting = self.waiting.range(PartitionId::new(network.clone(), 0)..);
             let waiting = waiting.map(|(id, _)| id).take_while(|id| id.network == *network);
             let ids: Vec<_> = waiting.filter(|id| !holds.held.contains_key(id)).cloned().collect();
@@ -249,12 +249,16 @@ impl Ledger {
     fn candidates(&self, state: &State) -> BTreeMap<Name, Candidate> {
         let settings = state.settings();
         let heard = self.active.iter().filter(|(_, session)| !self.overdue.contains(session));
+        let has_pooled_networks = pooled_networks(state).next().is_some();
         let candidates = heard.map(|(name, session)| {
             let owned = self.owned.get(name).copied().unwrap_or(0);
             // A session ends in a single revision, so its records of all kinds are limited.
             let held = state.bound_to(*session).map_or(0, |held| held.len() as u64);
             let room = settings.worker_partitions_max.saturating_sub(owned);
-            let room = room.min(settings.session_records_max.saturating_sub(held));
+            let set = state.worker(name).and_then(|worker| set_of(worker));
+            let takes_grants = set.map_or(has_pooled_networks, |set| state.source(&set).is_some());
+            let records_each = 1 + u64::from(takes_grants);
+            let room = room.min(settings.session_records_max.saturating_sub(held) / records_each);
             let bytes_max = settings.session_record_bytes_max;
             let bytes_left = bytes_max.saturating_sub(state.bytes_bound_to(*session));
             (name.clone(), Candidate { session: *session, owned, room, bytes_left })
@@ -358,8 +362,12 @@ fn returns<'a>(state: &State, waiting: impl Iterator<Item = &'a PartitionId>) ->
     grants
 }
 
-fn is_assigned_together(state: &State, name: &Name) -> bool {
-    state.level() >= WITH_NEEDS && changes::pool_of_network(state, name).is_some()
+/// Returns the networks whose partitions are assigned together, with their grants.
+fn pooled_networks(state: &State) -> impl Iterator<Item = &Name> {
+    let users = state.pools_named().flat_map(|pool| state.networks_of(pool));
+    users.filter(|name| {
+        state.level() >= WITH_NEEDS && changes::pool_of_network(state, name).is_some()
+    })
 }
 
 /// Caps each candidate's remaining bytes at `bytes`.

@@ -209,7 +209,7 @@ impl Scheduler {
                 self.standbys.forget_options();
             } else if matches!(
                 key.kind,
-                Kind::Worker | Kind::Link | Kind::Setting | Kind::Role | Kind::Account
+                Kind::Worker | Kind::Edge | Kind::Link | Kind::Setting | Kind::Role | Kind::Account
             ) {
                 self.standbys.ledger.forget();
             } else {

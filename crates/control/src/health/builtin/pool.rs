@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use quorate_core::{
     AllocationId, AllocationState, Holder, Kind, Record, Severity, internal::has_lost_pool,
 };
-use quorate_plan::internal::{Missing, Unowned};
+use quorate_plan::internal::Unowned;
 
 use super::age::Ages;
 use crate::health::check::{Finding, Findings, HealthContext};
@@ -26,7 +26,7 @@ pub(super) fn waiting(context: &HealthContext, _: &mut Ages) -> Findings {
             && context.state().partition(id).is_none_or(|partition| partition.owner.is_none())
         {
             let unowned = unowned.get_or_insert_with(|| Unowned::of(context.state()));
-            if !allocation.required || !matches!(unowned.missing(id), Some(Missing::Grant(_))) {
+            if !allocation.required || !unowned.waits_only_for_pool(id) {
                 continue;
             }
         }

@@ -3,12 +3,10 @@
 use std::collections::BTreeMap;
 
 use quorate_core::{
-    Key, LinkId, Name, OwnerState, Partition, PartitionId, PartitionState, Replicas, State, Worker,
+    Key, Name, OwnerState, Partition, PartitionId, PartitionState, Replicas, State, Worker,
     dataflow::definition::OwnershipOptions,
     internal::{
-        link::Trust,
         needs::holding_of,
-        owned_by,
         policy::{
             PROBATION_CRASHES, PartitionFacts, Purpose, is_served, of_partitions, ownership_options,
         },
@@ -26,7 +24,6 @@ use crate::cluster::{
         gate::Blocked,
         operations::{Operation, Step, may_have_operations, operations},
     },
-    placement::links::AvoidedLinks,
     view::ClusterView,
 };
 
@@ -100,61 +97,9 @@ pub fn describe_holds(
         let text = format!("its keys are in {}/{parent} until that has split", id.network);
         add(&id, Some(("resize", None, None, text)));
     }
-    all.extend(links(state, &holds.links).into_values().filter(|it| wanted(&it.partition)));
+    all.extend(super::links::describe(state, &holds.links, &wanted).into_values());
     all.sort_by(|a, b| a.partition.cmp(&b.partition));
     all
-}
-
-/// Describes one avoided link for each partition that uses one, or that is kept off a worker by one.
-fn links(state: &State, avoided: &AvoidedLinks) -> BTreeMap<PartitionId, DescribedHold> {
-    // By worker, and by whether it is the sender.
-    let mut ends = BTreeMap::<(&Name, bool), Vec<(&LinkId, Trust)>>::new();
-    for (link, trust) in &avoided.links {
-        ends.entry((&link.from, true)).or_default().push((link, *trust));
-        ends.entry((&link.to, false)).or_default().push((link, *trust));
-    }
-    let mut found = BTreeMap::<PartitionId, ((bool, Trust), &LinkId, &Name)>::new();
-    for ((worker, sends), links) in ends {
-        let far = |link: &'_ LinkId| if sends { link.to.clone() } else { link.from.clone() };
-        let by_peer: BTreeMap<Name, _> = links.iter().map(|it| (far(it.0), *it)).collect();
-        let worst = links.iter().copied().max_by_key(|(_, trust)| *trust);
-        for own in owned_by(state, worker).filter_map(|(key, ..)| key.as_partition()) {
-            let ends = state.connections_of(&own).into_iter().map(|it| it.ends());
-            for other in ends.filter_map(|[from, to]| {
-                if sends { (from == own).then_some(to) } else { (to == own).then_some(from) }
-            }) {
-                let owner = state.partition(&other).and_then(|it| it.owner.as_ref());
-                let used = owner.and_then(|it| by_peer.get(&it.worker).copied());
-                let Some((link, trust)) = used.or(worst) else { continue };
-                let new =
-                    ((used.is_some(), trust), link, if sends { &link.to } else { &link.from });
-                found.entry(other).and_modify(|it| *it = new.max(*it)).or_insert(new);
-            }
-        }
-    }
-    let describe = |(partition, ((is_used, trust), link, worker)): (PartitionId, (_, _, &Name))| {
-        let text = match (is_used, trust) {
-            (true, Trust::Dead) if avoided.is_outage => {
-                format!("its link {link} is down; it stays, since many links are")
-            }
-            (true, Trust::Dead) => format!(
-                "its link {link} is down; one end moves if balancing runs and a worker with working links fits"
-            ),
-            (true, _) => format!("its link {link} has failed recently"),
-            (false, Trust::Dead) => {
-                format!("it stays off worker {worker}, since link {link} is down")
-            }
-            (false, _) => {
-                format!("it stays off worker {worker}, since link {link} has failed recently")
-            }
-        };
-        let worker = Some(worker.clone());
-        (
-            partition.clone(),
-            DescribedHold { partition, policy: "link", worker, until_ms: None, text },
-        )
-    };
-    found.into_iter().map(describe).collect()
 }
 
 type Effect<'a> = Option<(&'static str, Option<&'a Name>, Option<u64>, String)>;

@@ -3,6 +3,7 @@
 
 pub(crate) mod describe;
 pub(crate) mod explain;
+mod links;
 pub(crate) mod rejected;
 pub(crate) mod risks;
 pub(crate) mod unowned;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use quorate_core::{
-    AllocationState, Key, Name, Network, Partition, PartitionId, Requirement, Resources, State,
-    Worker, WorkerState,
+    AllocationState, Key, Name, Network, Partition, PartitionId, RecordValue as _, Requirement,
+    Resources, State, Worker, WorkerState,
     dataflow::definition::Spread,
     internal::{
         lease::tenant_of,
@@ -90,6 +90,14 @@ impl<'a> Unowned<'a> {
             }
         };
         Some(Missing::Grant(text))
+    }
+
+    /// Returns whether a partition with a waiting allocation would get a worker if its pool granted it.
+    pub fn waits_only_for_pool(&mut self, id: &PartitionId) -> bool {
+        match self.state.get(&Key::set(&id.network)) {
+            Some(_) => self.worker_for(id).is_none(),
+            None => matches!(self.for_network(&id.network), Some(Missing::Grant(_))),
+        }
     }
 
     /// Explains a network that lacks some of its grants.
@@ -207,7 +215,7 @@ impl<'a> Unowned<'a> {
             });
         }
 
-        let network = state.value::<Network>(&Key::network(name)).filter(|_| !is_set)?;
+        let network = Network::of(&state.get(&Key::network(name)).filter(|_| !is_set)?.value)?;
         let lacks = |worker: &&Worker| {
             if names_components(&worker.labels) {
                 return lacked_component(&worker.labels, &network.spec, &partition.processes);

@@ -17,9 +17,8 @@ use quorate_core::{
             of_partition, ownership_options, serves_any, suspects,
         },
         replicas::promotable,
-        status,
+        started_unsettled, status,
         timing::{PATIENCE_MS, RETRY_MS, TICK_MS, backoff_ms},
-        unsettled,
     },
 };
 
@@ -202,7 +201,7 @@ pub(super) fn first_loaders(state: &State) -> BTreeMap<&Name, u64> {
 
 /// Returns the unowned partitions that have had an owner.
 pub(super) fn unowned(state: &State) -> Vec<Remembered<'_>> {
-    let unowned = unsettled::<Partition>(state).filter(|(.., it)| it.owner.is_none());
+    let unowned = started_unsettled(state).filter(|(.., it)| it.owner.is_none());
     let remembered = unowned.filter_map(|(key, _, partition)| {
         let id = key.as_partition()?;
         let record = of_partition(state, &id).filter(|it| !it.former.is_empty())?;

@@ -17,8 +17,8 @@ use quorate_core::{
             PROBATION_CRASHES, PartitionFacts, SUSPECT_CRASHES, Standing, active, is_enabled,
             lifetime, of_partitions_where, ownership_options,
         },
+        started_unsettled,
         timing::{PATIENCE_MS, WAIT_MS_MAX},
-        unsettled,
     },
     registry::plan::counts_on,
 };
@@ -235,7 +235,7 @@ fn alone_on<'a>(state: &State, partition: &'a Partition) -> Option<&'a Name> {
 
 fn wanted_workers(state: &State) -> Wanted<'_> {
     let pins = of_partitions_where(state, |it| it.pinned.is_some());
-    let targets = unsettled::<Partition>(state).filter_map(|(.., it)| it.target.as_ref());
+    let targets = started_unsettled(state).filter_map(|(.., it)| it.target.as_ref());
     let pinned = pins.filter_map(|(_, it)| it.pinned.as_ref()).chain(targets).collect();
     let mut waiting = unowned(state);
     waiting.retain(|(.., it)| it.may_wait && it.crashes < PROBATION_CRASHES);

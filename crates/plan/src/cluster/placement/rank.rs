@@ -3,8 +3,8 @@
 //! Each use breaks ties in its own way, by spread and then by load.
 
 use quorate_core::{
-    Name, Partition, PartitionId, PartitionState, State, WorkerState,
-    internal::{policy::needs_room, replicas::promotable, room::Room, unsettled},
+    Name, PartitionId, PartitionState, State, WorkerState,
+    internal::{policy::needs_room, replicas::promotable, room::Room, started_unsettled},
     registry::plan::MoveReason,
 };
 
@@ -117,7 +117,7 @@ pub fn successors(
 /// Counts each partition that is on its way at its target, so that the next ones spread evenly.
 fn count_begun_moves(draft: &mut Draft<'_>, state: &State) {
     let view = draft.usage.view;
-    for (key, _, partition) in unsettled::<Partition>(state) {
+    for (key, _, partition) in started_unsettled(state) {
         if partition.state != PartitionState::Assigned
             && let Some(target) = partition.target.as_ref().and_then(|name| view.worker(name))
             && let Some(number) = key.as_partition().and_then(|id| view.partition(&id))

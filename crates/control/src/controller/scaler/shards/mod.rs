@@ -101,6 +101,7 @@ impl Pass<'_> {
                 && self.load_ppm(name) < target_ppm
         };
         let free = self.state.all::<Worker>().filter(is_free).count();
+        let workers = u32::try_from(hosts.len() + free).unwrap_or(u32::MAX);
         let is_confined = |place: &Place| {
             place.parallelism >= first.parallelism.max
                 || place.owner().is_some_and(|worker| {
@@ -113,8 +114,15 @@ impl Pass<'_> {
             load_ppm: loads.iter().fold(0, |sum, load| load.saturating_add(sum)),
             target_ppm,
             is_confined: shards.iter().any(is_confined),
-            workers: u32::try_from(hosts.len() + free).unwrap_or(u32::MAX),
+            workers: workers.min(count.saturating_add(self.shards_in_pool(first, instances))),
         }))
+    }
+
+    /// Returns how many more shards the network's pool could grant. One that it cannot grant would leave its keys unserved.
+    fn shards_in_pool(&self, process: &Process, instances: u32) -> u32 {
+        let Some((pool, tenant)) = self.spec.policy.source() else { return u32::MAX };
+        let sources = [Source::Pool(pool.clone()), Source::Tenant(pool.clone(), tenant.clone())];
+        self.room.more(&sources, &process.needs, u32::MAX).0 / instances.max(1)
     }
 
     fn can_run(&self, name: &Name, worker: &Worker, process: &Process) -> bool {
