@@ -220,6 +220,7 @@ async fn register(coordinator: &Coordinator, session: SessionId) -> Result<()> {
         address: "w1.invalid:7400".to_owned(),
         capacity: Some(Resources { amounts: [("cpu_millis".to_owned(), 8_000)].into() }),
         labels: [("zone".to_owned(), "a".to_owned())].into(),
+        units: Default::default(),
         context: None,
     };
     WorkerServiceClient::new(coordinator.channel()).register(timed(request)).await?;

@@ -29,7 +29,7 @@ impl worker::WorkerService for Script {
         request: Request<v1::DrainWorkerRequest>,
     ) -> Result<Response<v1::DrainWorkerResponse>, Status> {
         let header = Some(self.answer(Asked::Other, &request).await?);
-        Ok(Response::new(v1::DrainWorkerResponse { header, releasing: 0, without_room: 0 }))
+        Ok(Response::new(v1::DrainWorkerResponse { header, ..Default::default() }))
     }
 
     async fn leave(
