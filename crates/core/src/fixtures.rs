@@ -9,6 +9,7 @@ use crate::{
     access::{AccessChange, AccountName, Role},
     allocations::{
         grant::{Acquire, PoolChange, PoolCommand},
+        needs::PartitionNeeds,
         pool::{Holder, Pool, PoolPolicy, Tenant},
     },
     base::{
@@ -19,7 +20,11 @@ use crate::{
         resources::Resources,
     },
     cluster::alert::{AlertContent, AlertId, Severity},
-    connections::connection::ConnectionPolicy,
+    connections::{
+        connection::ConnectionPolicy,
+        edge::{EdgeEnd, EdgeId},
+        link::LinkCommand,
+    },
     dataflow::{definition::NetworkOptions, network::described::DescribedPartitions},
     internal::define_network,
     registry::{
@@ -113,14 +118,19 @@ pub fn register_member(
     identity: &str,
     capacity: Option<u32>,
 ) -> Owner {
-    let set = ShardSet::find(state, &name(set)).expect("the set exists");
-    let session = open_session(state, identity);
     let identity = Some(identity.to_owned());
-    let options = WorkerOptions { identity, capacity, zone: None, is_resizable: true };
-    let command =
-        set.registration("127.0.0.1:1", &options, session).expect("the options are valid");
+    let options =
+        WorkerOptions { identity, capacity, is_resizable: true, ..WorkerOptions::default() };
+    register_member_with(state, set, &options)
+}
+
+/// Like [`register_member`], with all options.
+pub fn register_member_with(state: &mut State, set: &str, options: &WorkerOptions) -> Owner {
+    let set = ShardSet::find(state, &name(set)).expect("the set exists");
+    let session = open_session(state, options.identity.as_deref().unwrap_or_default());
+    let command = set.registration("127.0.0.1:1", options, session).expect("the options are valid");
     let owner = Owner { worker: command.name.clone(), session };
-    accept(state, &Command::RegisterWorker(command));
+    accept(state, &command.with_units(options.units.clone()));
     owner
 }
 
@@ -216,9 +226,26 @@ pub fn every_kind() -> State {
     let described = DescribedPartitions { count: 2, shares: vec![] };
     accept(&mut state, &Command::ReshapeNetwork(ReshapeNetwork { network, described }));
     add_standby(&mut state, &owners[1]);
-    let create = SetCommand::Create { name: name("s"), count: None, options: Default::default() };
-    accept(&mut state, &Command::Set(create));
+    add_set(&mut state);
     state
+}
+
+/// Creates the named set `s`, which sends to itself. Its shard `s/x` holds a GPU of its worker.
+fn add_set(state: &mut State) {
+    create_named_set(state, "s", 0);
+    let needs = PartitionNeeds { needs: [(name("gpu"), 1)].into(), ..PartitionNeeds::default() };
+    accept(
+        state,
+        &Command::Set(SetCommand::Add { name: name("s"), names: vec!["x".into()], needs }),
+    );
+    let set = EdgeEnd::Set(name("s"));
+    accept(state, &Command::Link(LinkCommand::Connect(EdgeId::new(set.clone(), set))));
+
+    let units = [(name("gpu"), vec!["0".to_owned()])].into();
+    let options = WorkerOptions { identity: Some("w".into()), units, ..WorkerOptions::default() };
+    let owner = register_member_with(state, "s", &options);
+    let grants = vec![Grant { partition: partition("s/x"), owner }];
+    accept(state, &Command::AssignPartitions { grants });
 }
 
 /// Makes a worker the standby of `n/0`.

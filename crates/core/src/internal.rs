@@ -46,7 +46,7 @@ pub use crate::{
     },
     registry::{
         policy::timing,
-        unsettled::{moving, owned_by, unsettled},
+        unsettled::{owned_by, started_unsettled, unsettled},
     },
     sessions::{
         apply::eviction::{Eviction, is_evicted},

@@ -7,8 +7,11 @@ use super::{
 };
 use crate::{
     AllocationId, ApplyNetwork, Grant, Holder, Kind, NoticeKind, PartitionState, Pool, Reply,
-    RequestAllocation, Stamp, Tenant, apply,
+    RequestAllocation, SetCommand, Stamp, Tenant,
+    allocations::clearance::{Awaited, Clearance},
+    apply,
     fixtures::{accept, chain, name, partition, register_worker, resources},
+    registry::policy::PolicyCommand,
     sessions::apply::eviction::{Eviction, is_evicted},
     streams::notice::of_event,
 };
@@ -88,6 +91,42 @@ fn a_tenant_named_like_an_account_or_role_is_reserved() {
     assert!(!is_denied(&state, "alice", &network("other")), "an administrator chose it");
     allow(&mut state, &["admin pools:shared"]);
     assert!(!is_denied(&state, "alice", &request("bob", session)));
+}
+
+#[test]
+fn a_set_takes_from_a_pool_only_with_the_right_to_the_pool_and_its_tenant() {
+    let options = |tenant: &str| crate::ShardSetOptions {
+        pool: Some(name("shared")),
+        tenant: Some(name(tenant)),
+        ..Default::default()
+    };
+    let create = |tenant: &str| {
+        Command::Set(SetCommand::Create { name: name("s"), count: None, options: options(tenant) })
+    };
+    let configure = |change| Command::Policy(PolicyCommand::Configure(name("s"), change));
+    let mut state = with_pool(&["write pools:shared", "admin networks"]);
+    assert!(is_denied(&state, "alice", &create("bob")));
+    assert!(!is_denied(&state, "alice", &create("alice")));
+
+    accept(&mut state, &create("open"));
+    assert!(is_denied(&state, "alice", &configure(options("bob"))));
+    let gpu = || [(name("gpu"), 1)].into();
+    let needs = crate::PartitionNeeds { needs: gpu(), ..Default::default() };
+    let more = [
+        configure(crate::ShardSetOptions { needs: gpu(), ..Default::default() }),
+        Command::Set(SetCommand::Add { name: name("s"), names: vec!["a".into()], needs }),
+    ];
+    assert!(more.iter().all(|command| !is_denied(&state, "alice", command)));
+    let remove = Vec::new();
+    let add = Command::Set(SetCommand::Change { name: name("s"), add: vec!["a".into()], remove });
+    accept(&mut state, &add);
+    accept(&mut state, &more[0]);
+
+    allow(&mut state, &["admin networks"]);
+    assert!(is_denied(&state, "alice", &more[1]) && is_denied(&state, "alice", &create("open")));
+    assert!(!is_denied(&state, "alice", &add));
+    let awaited = Clearance::of(&state).awaited(&partition("s/a"));
+    assert!(matches!(awaited, Some(Awaited::Permission(_))), "{awaited:?}");
 }
 
 #[test]

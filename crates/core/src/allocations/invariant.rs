@@ -5,10 +5,13 @@
 //! - an allocation belongs to an existing pool and tenant, has a non-empty amount, and is numbered
 //!   by the revision that created it;
 //! - an allocation held by a session is granted to that session, and one held by a partition to its
-//!   owner's session; no epoch is newer than the state;
+//!   owner's session, or to none while it has no owner; no epoch is newer than the state;
 //! - a status has its allocation; a grant has as many units as its amount, and none that another has;
+//! - a holding belongs to the owner of its partition, and has the units of that partition's required grant; no unit of a worker
+//!   is in two holdings; a partition whose required grant is revoked is being released;
+//! - only a shard of a named set has needs of its own;
 //! - a load record exists only for a granted allocation;
-//! - the pool and the tenant that a network names exist; a required allocation is held by a
+//! - the pool and the tenant that a set or network names exist; a required allocation is held by a
 //!   partition, which has no other; only required allocations share a pool and a revision;
 //! - the usage totals of pools and workers match a recomputation.
 //!
@@ -24,19 +27,22 @@ use crate::{
             AllocationStatus, PoolUnits, awaits_holder, covers, removed_units, status_of,
             tenant_of, units_of,
         },
-        pool::{Allocation, AllocationState, Holder, Pool, validate_amount},
+        holding::{Holding, holding_of},
+        needs::PartitionNeeds,
+        pool::{Allocation, AllocationGrant, AllocationState, Holder, Pool, validate_amount},
         sums::Usage,
     },
     base::{
         id::Revision,
         key::{Key, LoadId, PartitionId},
-        level::WITH_LEASES,
+        level::{WITH_LEASES, WITH_NEEDS},
         name::Name,
     },
     dataflow::throughput::Throughput,
+    registry::set::Set,
     store::{
         invariant::Report,
-        record::{Load, PartitionPolicy, PartitionState, Record},
+        record::{Load, PartitionState, Record},
         state::State,
     },
 };
@@ -47,6 +53,7 @@ type Granted = BTreeMap<(Name, Option<Name>, Name), (u128, Revision)>;
 pub(crate) fn check(state: &State, report: &mut Report) {
     let mut in_use = Usage::default();
     let (mut granted, mut required, mut units) = (Granted::new(), BTreeSet::new(), BTreeSet::new());
+    let mut worker_units = BTreeSet::new();
     for (key, versioned) in crate::store::invariant::non_entry_records(state) {
         in_use.note(key, None, Some(&versioned.value));
         match &versioned.value {
@@ -59,6 +66,7 @@ pub(crate) fn check(state: &State, report: &mut Report) {
                 let first = Some(versioned.created.get());
                 report.require(numbered == first, key, format_args!("its number is {first:?}"));
                 check_allocation(state, key, allocation, report);
+                check_told(state, key, allocation, report);
                 check_required(key, allocation, &mut required, report);
                 check_units(state, key, allocation, &mut units, report);
                 add(&mut granted, key, allocation);
@@ -77,7 +85,11 @@ pub(crate) fn check(state: &State, report: &mut Report) {
             }
             Record::Load(_) => check_load(state, key, report),
             Record::Throughput(_) => check_throughput(state, key, report),
-            Record::Network(network) => check_source(state, key, &network.spec.policy, report),
+            Record::Network(_) | Record::Set(_) => check_source(state, key, report),
+            Record::Holding(holding) => {
+                check_holding(state, key, holding, &mut worker_units, report)
+            }
+            Record::PartitionNeeds(_) => check_own_needs(state, key, report),
             _ => {}
         }
     }
@@ -89,7 +101,9 @@ pub(crate) fn check(state: &State, report: &mut Report) {
 /// Adds a grant to the totals of its pool and its tenant.
 fn add(granted: &mut Granted, key: &Key, allocation: &Allocation) {
     let Some((id, grant)) = key.as_allocation().zip(allocation.grant()) else { return };
-    let at = if allocation.required { Revision(0) } else { grant.epoch.revision };
+    // A partition's grant gets new epochs without being granted again.
+    let is_renewed = matches!(allocation.holder, Holder::Partition(_));
+    let at = if is_renewed { Revision(0) } else { grant.epoch.revision };
     for (resource, amount) in allocation.amount.iter() {
         for tenant in [None, Some(allocation.tenant.clone())] {
             let of = (id.pool.clone(), tenant, resource.clone());
@@ -143,14 +157,15 @@ fn check_allocation(state: &State, key: &Key, allocation: &Allocation, report: &
         }
         Holder::Partition(id) => {
             let partition = state.partition(id);
-            let is_awaited = allocation.grant().is_some()
+            let is_awaited = allocation.session().is_some()
                 && key.as_allocation().is_some_and(|it| awaits_holder(state, &it));
             let live = partition.filter(|it| it.state != PartitionState::Deleted || is_awaited);
             report.require(live.is_some(), key, format_args!("its partition {id} exists"));
-            let owned = |grant: &crate::allocations::pool::AllocationGrant| {
-                live.is_some_and(|partition| {
-                    partition.owner.as_ref().is_some_and(|owner| owner.session == grant.session)
-                })
+            let is_kept = state.level() >= WITH_NEEDS
+                && matches!(allocation.state, AllocationState::Granted(_));
+            let owned = |grant: &AllocationGrant| match live.and_then(|it| it.owner.as_ref()) {
+                Some(owner) => owner.session == grant.session,
+                None => is_kept && grant.session == AllocationGrant::NO_SESSION,
             };
             let owned = allocation.grant().is_none_or(owned);
             report.require(owned, key, format_args!("it is granted to the owner of {id}"));
@@ -186,7 +201,7 @@ fn check_status(state: &State, key: &Key, status: &AllocationStatus, report: &mu
         let is_revoked = matches!(it.state, AllocationState::Revoking { .. });
         // A raw request has no cause if it was revoked below feature level 13.
         let fits_cause = match status.cause {
-            Some(_) => is_revoked && (status.is_lease() || !it.required),
+            Some(_) => is_revoked && (status.is_lease() || state.level() >= WITH_NEEDS),
             None => !(is_revoked && status.is_lease()),
         };
         covers(&it.amount, &status.leased) && fits_cause
@@ -216,9 +231,62 @@ fn check_required(
     }
 }
 
-fn check_source(state: &State, key: &Key, policy: &PartitionPolicy, report: &mut Report) {
-    let Some((pool, tenant)) = policy.source() else { return };
-    let known = state.pool(pool).is_some_and(|pool| pool.tenants.contains_key(tenant));
+/// Checks that the owner of a partition knows the units and the revocation of its required grant.
+fn check_told(state: &State, key: &Key, allocation: &Allocation, report: &mut Report) {
+    let Holder::Partition(id) = &allocation.holder else { return };
+    if !allocation.required || allocation.session().is_none() || state.level() < WITH_NEEDS {
+        return;
+    }
+
+    let holding = holding_of(state, id).cloned().unwrap_or_default();
+    let status =
+        key.as_allocation().and_then(|id| status_of(state, &id)).cloned().unwrap_or_default();
+    report.require(holding.pool_units == status.units, key, format_args!("{id} holds its units"));
+    let is_revoked = matches!(allocation.state, AllocationState::Revoking { .. });
+    let is_told = !is_revoked || holding.revoked_until_ms.is_some();
+    report.require(is_told, key, format_args!("the owner of {id} is told of its revocation"));
+}
+
+fn check_holding(
+    state: &State,
+    key: &Key,
+    holding: &Holding,
+    taken: &mut BTreeSet<(Name, Name, String)>,
+    report: &mut Report,
+) {
+    let id = key.id::<Holding>();
+    let partition = id.as_ref().and_then(|id| state.partition(id));
+    let owner = partition.and_then(|partition| partition.owner.as_ref()).map(|it| &it.worker);
+    let is_owned = owner.is_some() && owner == holding.worker.as_ref();
+    report.require(is_owned, key, format_args!("it is of its partition's owner"));
+    let (Some(id), Some(partition), Some(worker)) = (&id, partition, owner) else { return };
+
+    let is_final =
+        holding.revoked_until_ms.is_none() || partition.state != PartitionState::Assigned;
+    report.require(is_final, key, format_args!("a revoked partition is being released"));
+    let has_grant = state.grants_of(id).any(|(_, allocation)| allocation.required);
+    let is_granted = has_grant || holding.pool_units.is_empty();
+    report.require(is_granted, key, format_args!("its units of a pool are granted"));
+    for (resource, names) in &holding.worker_units {
+        for name in names {
+            let is_own = taken.insert((worker.clone(), resource.clone(), name.clone()));
+            report.require(is_own, key, format_args!("it has {resource} {name} to itself"));
+        }
+    }
+}
+
+fn check_own_needs(state: &State, key: &Key, report: &mut Report) {
+    let is_named_shard = key.id::<PartitionNeeds>().is_some_and(|id| {
+        state.value::<Set>(&Key::set(&id.network)).is_some_and(|set| set.is_named)
+            && state.partition(&id).is_some_and(|it| it.state != PartitionState::Deleted)
+    });
+    report.require(is_named_shard, key, format_args!("it is of a shard of a named set"));
+}
+
+fn check_source(state: &State, key: &Key, report: &mut Report) {
+    let source = Name::from_bytes(&key.bytes).and_then(|name| state.source(&name));
+    let Some((pool, tenant)) = source else { return };
+    let known = state.pool(&pool).is_some_and(|pool| tenant_of(pool, &tenant).is_some());
     report.require(known, key, format_args!("its pool {pool} has its tenant {tenant}"));
 }
 

@@ -110,7 +110,7 @@ impl Needs {
         let mut pooled = partition.demand.clone();
         if let Some((pool, _)) = source.as_ref().filter(|_| state.level() >= WITH_NEEDS) {
             for (resource, _) in partition.demand.iter() {
-                if !has(state, pool, resource) && !is_used_up(state, id, pool, resource) {
+                if !has(state, pool, resource) && !stays_pooled(state, id, pool, resource) {
                     pooled.set(resource.clone(), 0);
                 }
             }
@@ -193,14 +193,14 @@ fn requirement(source: Option<(Name, Name)>, amount: Resources) -> Option<Requir
 }
 
 /// Returns whether a pool has a resource. One with named units stays when its list is empty.
-fn has(state: &State, pool: &Name, resource: &Name) -> bool {
+pub(crate) fn has(state: &State, pool: &Name, resource: &Name) -> bool {
     state.pool(pool).is_some_and(|pool| pool.capacity.get(resource) > 0)
         || units_of(state, pool).is_some_and(|units| units.contains_key(resource))
 }
 
-/// Returns whether a pool's capacity was lowered to 0 under a network's partition. The partition must go on waiting for the pool,
-/// since workers would give it any amount. CPU and memory are the exception: below feature level 13, every pool was asked for them.
-fn is_used_up(state: &State, id: &PartitionId, pool: &Name, resource: &Name) -> bool {
+/// Returns whether a network's partition goes on taking a resource from its pool, whose capacity was lowered to 0. Workers that do
+/// not declare the resource would give it any amount. CPU and memory do return to the workers, which have those.
+pub(crate) fn stays_pooled(state: &State, id: &PartitionId, pool: &Name, resource: &Name) -> bool {
     let of_pool = state.required_by(id).filter(|allocation| allocation.pool == *pool);
     let mut allocations = of_pool.filter_map(|allocation| state.allocation(allocation));
     ![Resources::CPU_MILLIS, Resources::MEMORY_BYTES].contains(&resource.as_str())

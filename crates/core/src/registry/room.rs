@@ -16,7 +16,7 @@ use super::{
     labels::serves,
     policy::{PolicyCommand, has_announced_stop, keeps_serving, of_partition, reserved_against},
     standbys::promotable,
-    unsettled::{moving, owned_by},
+    unsettled::{owned_by, started_unsettled},
 };
 use crate::{
     access::{Need, Right},
@@ -119,7 +119,7 @@ impl<'a> Room<'a> {
     /// may choose another, so this suits only the question whether any worker has room.
     #[must_use]
     pub fn with_untargeted(mut self) -> Self {
-        for (key, _, partition) in moving(self.state) {
+        for (key, _, partition) in started_unsettled(self.state) {
             if partition.state == PartitionState::Releasing
                 && partition.target.is_none()
                 && let Some(id) = key.as_partition()
@@ -214,7 +214,7 @@ impl<'a> Room<'a> {
     }
 
     fn reserve_targets(&mut self, counts: fn(&Partition) -> bool) {
-        for (key, _, partition) in moving(self.state) {
+        for (key, _, partition) in started_unsettled(self.state) {
             if counts(partition)
                 && let Some(target) = &partition.target
                 && let Some(id) = key.as_partition()

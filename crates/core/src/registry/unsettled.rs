@@ -31,8 +31,8 @@ type Found<'a, T> = (&'a Key, &'a Versioned<Record>, &'a T);
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Unsettled {
     all: KeyMap<()>,
-    /// The partitions among them that are being released or have a target. Many others may wait for a pool.
-    moving: KeyMap<()>,
+    /// The partitions among them that have had an owner or have a target. Many others may wait for a pool.
+    started: KeyMap<()>,
 }
 
 impl Unsettled {
@@ -47,7 +47,7 @@ impl Unsettled {
             _ => {}
         };
         update(&mut self.all, is_unsettled);
-        update(&mut self.moving, is_moving);
+        update(&mut self.started, is_started);
     }
 }
 
@@ -58,9 +58,9 @@ pub fn unsettled<T: RecordValue>(state: &State) -> impl Iterator<Item = Found<'_
     keys.take_while(|(key, ())| key.kind == T::KIND).filter_map(|(key, ())| find(state, key))
 }
 
-/// Returns the partitions that are being released or have a target, in key order.
-pub fn moving(state: &State) -> impl Iterator<Item = Found<'_, Partition>> {
-    state.in_use.unsettled.moving.iter().filter_map(|(key, ())| find(state, key))
+/// Returns the unsettled partitions that have had an owner or have a target, in key order.
+pub fn started_unsettled(state: &State) -> impl Iterator<Item = Found<'_, Partition>> {
+    state.in_use.unsettled.started.iter().filter_map(|(key, ())| find(state, key))
 }
 
 /// Returns the partitions of one set or network that are unowned, moving or deleted.
@@ -87,9 +87,10 @@ fn find<'a, T: RecordValue>(state: &'a State, key: &'a Key) -> Option<Found<'a, 
     Some((key, record.as_ref(), T::of(&record.value)?))
 }
 
-fn is_moving(record: &Record) -> bool {
-    Partition::of(record)
-        .is_some_and(|it| it.state == PartitionState::Releasing || it.target.is_some())
+fn is_started(record: &Record) -> bool {
+    let has_started =
+        |partition: &Partition| partition.epoch.is_some() || partition.target.is_some();
+    Partition::of(record).is_some_and(has_started) && is_unsettled(record)
 }
 
 fn is_unsettled(record: &Record) -> bool {

@@ -238,6 +238,7 @@ fn is_subject_to_quotas(command: &Command) -> bool {
         | Command::OpenProtectedSession { .. }
         | Command::RegisterWorker(_)
         | Command::RegisterWithUnits(..)
+        | Command::Link(crate::connections::link::LinkCommand::Connect(_))
         | Command::PutPool { .. }
         | Command::RequestAllocation(_)
         | Command::Pool(
@@ -268,7 +269,10 @@ fn is_subject_to_quotas(command: &Command) -> bool {
         | Command::RecordAction(_)
         | Command::Switch { .. }
         | Command::Pool(
-            PoolCommand::Report(..) | PoolCommand::Restore(_) | PoolCommand::Enforce(_),
+            PoolCommand::Report(..)
+            | PoolCommand::Restore(_)
+            | PoolCommand::Enforce(_)
+            | PoolCommand::Return(_),
         )
         | Command::DrainWorker { .. }
         | Command::LeaveWorker { .. }

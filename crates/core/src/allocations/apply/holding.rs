@@ -21,6 +21,7 @@ use crate::{
     allocations::{
         grant::{RevocationCause, Units, status_of},
         holding::{Holding, counting_units, provides, units_of_worker},
+        needs,
         pool::{Allocation, AllocationGrant, AllocationState, Holder, Preemption},
     },
     base::{
@@ -275,12 +276,24 @@ pub(crate) fn check_owner(draft: &mut Draft<'_>, name: &Name, worker: &Worker, u
     }
 }
 
-/// Tells the owners of partitions the units that they were granted below feature level 13.
+/// Brings the allocations that networks have required below feature level 13 under its rules.
 pub(crate) fn adopt(draft: &mut Draft<'_>) {
     let state = draft.state();
-    for (_, found) in state.all::<Allocation>().filter(|(_, it)| it.required) {
-        if let Holder::Partition(id) = &found.holder {
-            update(draft, id, |holding| holding.pool_units = pool_units(state, id));
+    for (required, found) in state.all::<Allocation>().filter(|(_, it)| it.required) {
+        let Holder::Partition(id) = &found.holder else { continue };
+        update(draft, id, |holding| holding.pool_units = pool_units(state, id));
+
+        // A pool was asked for a whole demand. What it never had would look as if its capacity had been lowered to 0.
+        let pool = &required.pool;
+        let is_foreign = |(resource, _): (&Name, u64)| {
+            !needs::has(state, pool, resource) && needs::stays_pooled(state, id, pool, resource)
+        };
+        match found.state {
+            AllocationState::Revoking { until_ms, .. } => revoke(draft, id, until_ms),
+            AllocationState::Waiting if found.amount.iter().any(is_foreign) => {
+                allocation::remove(draft, &required);
+            }
+            _ => {}
         }
     }
 }

@@ -2,12 +2,16 @@
 //!
 //! - an owner is a worker that is not down and holds the named session, with an epoch no newer than the state; a partition
 //!   without an owner is unassigned, so a tombstone has an owner;
+//! - a worker is reserved exactly if a partition is pinned to it alone, and no other partition is pinned to it;
 //! - no network has the name of a set;
 //! - the partitions of a set have no processes, and those of a hashed set are numbers below its count.
 
 use crate::{
     base::key::Key,
-    registry::set::Set,
+    registry::{
+        policy::{alone, of_partition, of_partitions, reserved_for},
+        set::Set,
+    },
     store::{
         invariant::Report,
         kind::{Kind, RecordValue as _},
@@ -23,6 +27,8 @@ pub(crate) fn check(state: &State, report: &mut Report) {
         }
     }
 
+    check_reservations(state, report);
+
     for (name, set) in state.all::<Set>() {
         let is_alone = state.get(&Key::network(&name)).is_none();
         report.require(is_alone, &name, format_args!("no network has the name of a set"));
@@ -32,6 +38,19 @@ pub(crate) fn check(state: &State, report: &mut Report) {
             let holds = belongs || partition.state == PartitionState::Deleted;
             report.require(holds, &id, format_args!("it is a shard of its set"));
         }
+    }
+}
+
+fn check_reservations(state: &State, report: &mut Report) {
+    for (id, facts) in of_partitions(state) {
+        let reserved = facts.pinned.as_ref().and_then(|worker| reserved_for(state, worker));
+        let holds = reserved == facts.is_alone.then_some(&id);
+        report.require(holds, &id, format_args!("its worker is reserved as its pin says"));
+    }
+    for (worker, id) in alone(state) {
+        let is_pinned =
+            of_partition(state, id).is_some_and(|it| it.pinned.as_ref() == Some(worker));
+        report.require(is_pinned, id, format_args!("it is pinned to {worker}, which it reserves"));
     }
 }
 

@@ -240,13 +240,13 @@ fn leased_partition() -> (State, (AllocationId, Owner)) {
         register_worker(&mut state, "w"),
         state.required_by(&partition("n/0")).next().unwrap().clone(),
     );
+    accept(&mut state, &Command::GrantAllocations { ids: vec![id.clone()] });
     accept(
         &mut state,
         &Command::AssignPartitions {
             grants: vec![Grant { partition: partition("n/0"), owner: owner.clone() }],
         },
     );
-    accept(&mut state, &Command::GrantAllocations { ids: vec![id.clone()] });
     let held = (id, owner);
     report(&mut state, &held, 2);
     (state, held)
@@ -257,19 +257,24 @@ fn granted(state: &State) -> u128 {
 }
 
 #[test]
-fn a_workers_lease_shrinks_or_ends_only_after_it_has_reported() {
+fn a_workers_lease_shrinks_after_its_report_and_ends_with_its_release() {
     let (mut state, held) = leased_partition();
     need(&mut state, 1);
     assert_eq!(granted(&state), 2);
     report(&mut state, &held, 1);
     need(&mut state, 1);
     assert_eq!(granted(&state), 1);
-    let outdated = vec![Use { id: held.0.clone(), basis: state.revision(), amount: resources([]) }];
+    let unused = |state: &State| {
+        let uses = vec![Use { id: held.0.clone(), basis: state.revision(), amount: resources([]) }];
+        Command::Pool(PoolCommand::Report(held.1.session, uses))
+    };
     need(&mut state, 4);
     assert_eq!(status_of(&state, &held.0).unwrap().cause, Some(RevocationCause::Changed));
-    run(&mut state, 0, Command::Pool(PoolCommand::Report(held.1.session, outdated))).unwrap();
+    let unused = unused(&state);
+    run(&mut state, 0, unused).unwrap();
     assert_eq!(granted(&state), 1);
-    report(&mut state, &held, 0);
+    let epoch = state.partition(&partition("n/0")).unwrap().epoch.unwrap();
+    run(&mut state, 0, Command::ReleasePartition { id: partition("n/0"), epoch }).unwrap();
     assert_eq!(granted(&state), 0);
 }
 

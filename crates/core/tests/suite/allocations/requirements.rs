@@ -1,4 +1,5 @@
-//! What partitions require of pools, step by step.
+//! What partitions require of pools, step by step. Where owners take part, these are the rules below feature level 13, which old
+//! logs replay. `registry::needs` has the present ones.
 
 use std::collections::BTreeMap;
 
@@ -214,7 +215,7 @@ fn a_changed_network_or_parallelism_changes_what_is_required() {
 #[test]
 fn a_grant_follows_what_its_partition_needs_as_far_as_the_pool_has_it() {
     let mut state = with_network();
-    run(&mut state, &Command::RaiseLevel { to: Level::NEWEST }).unwrap();
+    run(&mut state, &Command::RaiseLevel { to: Level::new(12) }).unwrap();
     require(&mut state);
     owned(&mut state);
     let kept = one(&state, 0);
@@ -260,7 +261,7 @@ fn a_grant_follows_what_its_partition_needs_as_far_as_the_pool_has_it() {
 /// Like [`with_network`], but the pool's eight CPUs have names, and both partitions have their grants.
 fn with_granted_units() -> (State, [AllocationId; 2]) {
     let mut state = with_network();
-    run(&mut state, &Command::RaiseLevel { to: Level::NEWEST }).unwrap();
+    run(&mut state, &Command::RaiseLevel { to: Level::new(12) }).unwrap();
     let mut change = Box::<PoolChange>::default();
     change.units.insert(name("cpu"), (0..8).map(|unit| unit.to_string()).collect());
     run(&mut state, &Command::Pool(PoolCommand::Set(name("p"), change))).unwrap();

@@ -1,6 +1,8 @@
-//! Shard sets: their commands, the removal of partitions, and the conversion of the former form.
+//! Shard sets: their commands, needs and pins, the removal of partitions, and the conversion of the former form.
 
 mod conversion;
+mod needs;
+mod pins;
 mod removal;
 mod sets;
 

@@ -117,7 +117,7 @@ fn kinds_have_names() {
     }
     assert!(Kind::ALL.is_sorted());
     assert_eq!(Kind::from_text("Entry"), None);
-    assert!(Kind::try_from(28).is_err());
+    assert!(Kind::try_from(127).is_err());
     assert_eq!(KeyRange::all(Kind::Worker).kind(), Kind::Worker);
 }
 

@@ -20,6 +20,7 @@ mod last_write;
 mod leases;
 mod level_9;
 mod links;
+mod needs;
 mod policy;
 mod pools;
 mod protection;
@@ -474,6 +475,7 @@ fn stored_bytes_stay_the_same() {
     gate::add(&mut golden);
     protection::add(&mut golden);
     sets::add(&mut golden);
+    needs::add(&mut golden);
     golden.add("event", &event());
     golden.add("summary", &summary());
     for setting @ SettingDefinition { name, min, max, since, .. } in SETTINGS {
