@@ -281,12 +281,13 @@ async fn a_shard_that_is_pinned_alone_keeps_its_owner_and_the_others_move_away()
     assert_eq!(must(&first.channel, "ownership/pin", pin).await["changed"], 1);
 
     let mut second = Worker::new(&cluster, 1, "b");
-    let other = tokio::spawn(async move { second.own(2).await });
-    for _ in 0..2 {
-        let asked = asked_to_release(&mut first).await;
-        first.report(report(&asked, "released")).await;
-    }
-    other.await.unwrap();
+    let release = async {
+        for _ in 0..2 {
+            let asked = asked_to_release(&mut first).await;
+            first.report(report(&asked, "released")).await;
+        }
+    };
+    tokio::join!(release, second.own(2));
     assert_eq!(first.beat().await["shards"], json!([noisy]));
 }
 
