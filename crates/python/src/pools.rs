@@ -4,11 +4,14 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use pyo3::{exceptions::PyValueError, prelude::*};
 use quorate_client::{Client, PoolGrant, PoolHandle, SessionOptions, internal::when_some};
-use quorate_core::{Name, PoolChange, base::amount};
+use quorate_core::{Name, PoolChange, base::amount, internal::lease::Units};
 use serde_json::json;
 use tokio::time::sleep_until;
 
 use crate::{client::seconds, error::CallError, face::CallAdapter, runtime::InRuntime, text::name};
+
+/// The names of units, by resource.
+pub(crate) type UnitNames = BTreeMap<String, Vec<String>>;
 
 /// The calls of one pool.
 #[pyclass(frozen, module = "quorate")]
@@ -30,6 +33,10 @@ pub(crate) struct HeldGrant {
 pub(crate) fn read_amount(resource: &str, text: &str) -> PyResult<(String, u64)> {
     let read = amount::read(resource, text).map(|(name, amount)| (name.to_string(), amount));
     read.map_err(|error| PyValueError::new_err(format!("{resource}: {error}")))
+}
+
+pub(crate) fn unit_names(units: &Units) -> UnitNames {
+    units.iter().map(|(resource, names)| (resource.to_string(), names.clone())).collect()
 }
 
 fn read_change(json: &str) -> PyResult<PoolChange> {
@@ -138,8 +145,8 @@ impl HeldGrant {
     }
 
     #[getter]
-    fn units(&self) -> BTreeMap<String, Vec<String>> {
-        self.grant.all_units().iter().map(|(name, it)| (name.to_string(), it.clone())).collect()
+    fn units(&self) -> UnitNames {
+        unit_names(self.grant.all_units())
     }
 
     #[getter]

@@ -1,10 +1,6 @@
 //! Shards and routers: thin wrappers of those of the crate `quorate`.
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use futures::future::join_all;
 use parking_lot::Mutex;
@@ -26,6 +22,7 @@ use crate::{
     client::seconds,
     error::CallError,
     face::{CallAdapter, wait},
+    pools::{UnitNames, unit_names},
     record::Record,
     runtime::InRuntime,
     shard_sets::{Amounts, Labels},
@@ -155,7 +152,7 @@ pub(crate) struct ShardOptions {
     pub(crate) standbys: Option<u32>,
     labels: Labels,
     amounts: Amounts,
-    units: BTreeMap<String, Vec<String>>,
+    units: UnitNames,
     needs: Amounts,
     requires: Labels,
     pool: Option<String>,
@@ -168,20 +165,24 @@ impl ShardOptions {
             set = set.label(name, value);
         }
         for (resource, amount) in self.amounts {
-            set = set.resource(resource, amount);
+            set = set.resource(&resource, amount);
         }
         for (resource, units) in self.units {
-            set = set.units(resource, units);
+            set = set.units(&resource, units);
         }
 
         for (resource, amount) in self.needs {
-            set = set.needs(resource, amount);
+            set = set.needs(&resource, amount);
         }
         for (name, value) in self.requires {
             set = set.requires(name, value);
         }
-        let set = self.pool.into_iter().fold(set, ShardSet::pool);
-        let set = self.tenant.into_iter().fold(set, ShardSet::tenant);
+        if let Some(pool) = &self.pool {
+            set = set.pool(pool);
+        }
+        if let Some(tenant) = &self.tenant {
+            set = set.tenant(tenant);
+        }
 
         let duration = |value: Option<f64>| value.map(seconds).transpose();
         let set = set.handoff_timeout(seconds(self.handoff_timeout)?);
@@ -280,13 +281,8 @@ impl Shard {
     }
 
     #[getter]
-    fn units(&self) -> BTreeMap<&str, &Vec<String>> {
-        self.shard
-            .0
-            .all_units()
-            .iter()
-            .map(|(resource, names)| (resource.as_str(), names))
-            .collect()
+    fn units(&self) -> UnitNames {
+        unit_names(self.shard.0.all_units())
     }
 
     fn contains(&self, key: Text) -> bool {

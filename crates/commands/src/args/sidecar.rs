@@ -3,7 +3,7 @@
 use std::{ffi::OsString, time::Duration};
 
 use clap::Args;
-use quorate_core::{Name, PoolChange};
+use quorate_core::{Name, PoolChange, Resources};
 
 use super::{node::Logging, pool, values};
 
@@ -30,12 +30,14 @@ pub(crate) struct Sidecar {
     #[arg(long, value_name = "SET,...", value_delimiter = ',', value_parser = values::name)]
     pub(crate) map_of: Vec<Name>,
     /// Own nothing, and only send the owners
-    #[arg(long, conflicts_with_all = ["name", "capacity", "labels", "warm_up", "restart_grace", "standbys"])]
+    #[arg(long, conflicts_with_all = ["name", "capacity", "resources", "labels", "warm_up", "restart_grace", "standbys"])]
     pub(crate) follow: bool,
-    /// Resources of the worker, as amounts or lists of units, such as `shards=100,memory=8GiB,gpu=[0,1]`. A shard with needs
-    /// fits only a worker that declares them; anything else that is left out is unlimited
+    /// Capacity, such as shards=100, or for a network cpu=4,memory=8GiB [default: unlimited]
+    #[arg(long, value_name = "RESOURCE=AMOUNT,...", value_parser = values::resources)]
+    pub(crate) capacity: Option<Resources>,
+    /// Resources of the worker that partitions can need, as amounts or lists of units, such as `memory=64GiB,gpu=[0,1]`
     #[arg(long, value_name = "RESOURCE=AMOUNT,...", value_parser = pool::capacity)]
-    pub(crate) capacity: Option<PoolChange>,
+    pub(crate) resources: Option<PoolChange>,
     /// Labels of the worker, such as zone=a
     #[arg(long, value_name = "NAME=VALUE,...", value_delimiter = ',', value_parser = values::label)]
     pub(crate) labels: Vec<(String, String)>,
@@ -131,5 +133,5 @@ Examples:
   quorate sidecar carts --shards 64 --map -- node carts.mjs
   quorate sidecar carts --shards 64 --follow -- node gateway.mjs
   quorate sidecar ingest --named -- node tenants.mjs
-  quorate sidecar ingest --capacity 'gpu=[0,1]' --labels host=m7 --map-of totals -- ./ingest
+  quorate sidecar ingest --resources 'gpu=[0,1]' --labels host=m7 --map-of totals -- ./ingest
   quorate sidecar orders --name w1 --labels zone=a -- ./worker"#;

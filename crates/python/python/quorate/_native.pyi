@@ -116,6 +116,7 @@ class Message:
         *,
         timer: str | None = None,
         epoch: tuple[int, int] = ...,
+        units: dict[str, list[str]] = ...,
     ) -> None: ...
     @property
     def id(self) -> str: ...
@@ -133,6 +134,9 @@ class Message:
     @property
     def token(self) -> int:
         """The fencing token: the epoch as one integer."""
+    @property
+    def units(self) -> dict[str, list[str]]:
+        """The named units that the partition may use, such as `{"gpu": ["0"]}`."""
     @property
     def timer(self) -> str | None:
         """The name of the timer that has fired. None for an ordinary message."""
@@ -450,6 +454,7 @@ class Worker:
         listen: str,
         address: str | None,
         capacity: dict[str, int],
+        units: dict[str, list[str]],
         labels: dict[str, str],
         ttl: float,
         plain: bool,

@@ -14,6 +14,7 @@ from typing import Any, TypedDict, Unpack
 from quorate import _native
 from quorate.components import Component, collect, component_of, make_handler, open_source
 from quorate.network import Network
+from quorate.pool_values import Capacity, amounts_and_units
 from quorate.sync import Client
 
 
@@ -28,7 +29,7 @@ class Worker:
         name: str | None = None,
         listen: str = "127.0.0.1:0",
         address: str | None = None,
-        capacity: Mapping[str, int] | None = None,
+        capacity: Capacity | None = None,
         labels: Mapping[str, str] | None = None,
         ttl: float = 10.0,
         networks: Iterable[str] = (),
@@ -37,7 +38,8 @@ class Worker:
         served = [networks] if isinstance(networks, str) else networks
         labels = {**(labels or {}), **{f"quorate.serves:{it}": "yes" for it in served}}
         self.name = name or re.sub("[^A-Za-z0-9._-]", "-", f"{socket.gethostname()}-{os.getpid()}").lstrip("._-")
-        self._native = _native.Worker(client.native, self.name, listen, address, dict(capacity or {}), labels, ttl, plain)
+        amounts, units = amounts_and_units(capacity or {})
+        self._native = _native.Worker(client.native, self.name, listen, address, amounts, units, labels, ttl, plain)
         for component in components:
             if component.table is not None:
                 self._native.add_builtin(component.table)
@@ -66,7 +68,7 @@ class WorkerOptions(TypedDict, total=False):
     name: str | None
     listen: str
     address: str | None
-    capacity: Mapping[str, int] | None
+    capacity: Capacity | None
     labels: Mapping[str, str] | None
     ttl: float
     networks: Iterable[str]
@@ -85,7 +87,8 @@ def run(
     version, pass `rollback=True` or set `QUORATE_ROLLBACK=1` for one start.
 
     `options` are those of `Worker`. Other workers must reach it: give `listen` an address that they do, and `address` if they
-    call it otherwise. `capacity` is what it can give, such as `{"cpu_millis": 4000}`. With `networks`, it serves only those.
+    call it otherwise. `capacity` is what it can give, such as `{"cpu": 4, "gpu": [0, 1]}`; `Message.units` names the
+    units of a list that a partition got. With `networks`, it serves only those.
 
     Beyond loopback, and in a cluster with TLS, the worker needs a server certificate. With `plain=True` it needs none, and
     accepts messages from anyone who can reach it.

@@ -15,7 +15,10 @@ use pyo3::{
 };
 use quorate_worker::{Output, message::MessageId};
 
-use crate::text::{Data, Text, to_str};
+use crate::{
+    pools::{UnitNames, unit_names},
+    text::{Data, Text, to_str},
+};
 
 /// A message that a process handles. Create one to test a handler:
 /// `Message("data", key="k", state="1")`.
@@ -34,6 +37,9 @@ pub(crate) struct Message {
     /// The epoch of the partition. Each later owner of the key has a higher one.
     #[pyo3(get)]
     epoch: (u64, u64),
+    /// The named units that the partition may use, such as `{"gpu": ["0"]}`.
+    #[pyo3(get)]
+    units: UnitNames,
     outcome: Mutex<Outcome>,
 }
 
@@ -58,6 +64,7 @@ impl Message {
             data: message.data.clone(),
             state: output.state().cloned(),
             epoch: (epoch.restore.get(), epoch.revision.get()),
+            units: unit_names(output.all_units()),
             timer: message.timer().map(str::to_owned),
             outcome: Mutex::default(),
         }
@@ -89,13 +96,14 @@ impl Message {
 #[pymethods]
 impl Message {
     #[new]
-    #[pyo3(signature = (data, key = None, state = None, *, timer = None, epoch = (0, 0)))]
+    #[pyo3(signature = (data, key = None, state = None, *, timer = None, epoch = (0, 0), units = UnitNames::new()))]
     fn made(
         data: Data,
         key: Option<Text>,
         state: Option<Data>,
         timer: Option<String>,
         epoch: (u64, u64),
+        units: UnitNames,
     ) -> Self {
         Self {
             id: MessageId::default(),
@@ -104,6 +112,7 @@ impl Message {
             state: state.map(|state| state.0),
             timer,
             epoch,
+            units,
             outcome: Mutex::default(),
         }
     }

@@ -34,6 +34,7 @@ use crate::{
     error::CallError,
     face::wait,
     gate::gate,
+    pools::UnitNames,
     runtime::{InRuntime, runtime},
     text::name,
 };
@@ -62,6 +63,7 @@ impl Worker {
         listen: &str,
         address: Option<String>,
         capacity: BTreeMap<String, u64>,
+        units: UnitNames,
         labels: BTreeMap<String, String>,
         ttl: f64,
         plain: bool,
@@ -73,11 +75,14 @@ impl Worker {
         let capacity =
             capacity.into_iter().map(|(resource, amount)| Ok((name(&resource)?, amount)));
         let capacity = capacity.collect::<PyResult<Resources>>()?;
+        let units = units.into_iter().map(|(resource, names)| Ok((name(&resource)?, names)));
+        let units = units.collect::<PyResult<_>>()?;
         let session = SessionOptions::new(seconds(ttl)?);
         let secures_links = plain.then_some(false);
         let options = WorkerOptions {
             address,
             capacity,
+            units,
             labels,
             session,
             secures_links,

@@ -30,6 +30,7 @@ pub(super) async fn mode(
     args: &Args,
     found: &Definition,
 ) -> Result<Mode> {
+    check_resources(args)?;
     let name = &args.network;
     let set = match found {
         _ if args.shards.is_some() || args.named => {
@@ -68,6 +69,20 @@ async fn wanted_set(client: &Client, args: &Args) -> Result<ShardSet, Error> {
     let name = args.network.as_str();
     let wanted = args.shards.map_or_else(|| ShardSet::named(name), |n| ShardSet::new(name, n));
     wanted.map_err(|rejection| Error::Invalid(rejection.message))
+}
+
+/// Checks that no resource has two amounts.
+fn check_resources(args: &Args) -> Result<(), Failure> {
+    let (Some(capacity), Some(resources)) = (&args.capacity, &args.resources) else {
+        return Ok(());
+    };
+    let mut declared = resources.capacity.keys().chain(resources.units.keys());
+    match declared.find(|resource| capacity.get(resource) > 0) {
+        Some(resource) => {
+            Err(Failure::usage(format!("{resource} is given in both --capacity and --resources")))
+        }
+        None => Ok(()),
+    }
 }
 
 /// Checks that the arguments suit a dataflow network.
@@ -110,6 +125,8 @@ pub(super) async fn worker(
     address: String,
     mut options: HolderOptions,
 ) -> Result<Worker, Error> {
+    let resources = args.resources.clone().unwrap_or_default();
+    options.units = resources.units;
     let (name, mut profile) = match &mut mode {
         Mode::Set { set, .. } => {
             let count = args.shards.or((!set.is_named).then_some(set.initial_count));
@@ -128,21 +145,20 @@ pub(super) async fn worker(
         }
         Mode::Network(network) => {
             let name = args.name.clone().expect("`check_for_network` requires --name");
-            let profile = WorkerProfile { address, ..WorkerProfile::default() };
+            let capacity = resources.capacity.into();
+            let labels = args.labels.iter().cloned().collect();
+            let profile = WorkerProfile { address, capacity, labels };
             (name, profile.serving([&*network]))
         }
     };
 
     // A set's registration has the capacity in shards already, in the unit that all releases know.
     let is_set = matches!(mode, Mode::Set { .. });
-    let resources = args.capacity.clone().unwrap_or_default();
-    for (resource, amount) in resources.capacity {
+    for (resource, amount) in args.capacity.iter().flat_map(|capacity| capacity.iter()) {
         if !is_set || resource.as_str() != SHARDS {
-            profile.capacity.set(resource, amount);
+            profile.capacity.set(resource.clone(), amount);
         }
     }
-    options.units = resources.units;
-    profile.labels = args.labels.iter().cloned().chain(profile.labels).collect();
     Ok(Worker::new(client, &name, profile, args.ttl, mode, options))
 }
 
@@ -156,12 +172,22 @@ fn handle(client: &Client, args: &Args, count: Option<u32>) -> quorate::ShardSet
     if let Some(name) = &args.name {
         set = set.identity(name.as_str());
     }
-    let mut capacity = args.capacity.iter().flat_map(|resources| &resources.capacity);
-    if let Some((_, shards)) = capacity.find(|(resource, _)| resource.as_str() == SHARDS)
-        && *shards > 0
-    {
-        set = set.capacity(u32::try_from(*shards).unwrap_or(u32::MAX));
+    for (name, value) in &args.labels {
+        set = set.label(name, value);
     }
+
+    let mut capacity = args.capacity.iter().flat_map(|capacity| capacity.iter());
+    if let Some((_, shards)) = capacity.find(|(resource, _)| resource.as_str() == SHARDS) {
+        set = set.capacity(u32::try_from(shards).unwrap_or(u32::MAX));
+    }
+    let resources = args.resources.clone().unwrap_or_default();
+    for (resource, amount) in resources.capacity {
+        set = set.resource(resource.as_str(), amount);
+    }
+    for (resource, names) in resources.units {
+        set = set.units(resource.as_str(), names);
+    }
+
     if let Some(timeout) = args.warm_up {
         set = set.warm_up(timeout);
     }

@@ -200,6 +200,7 @@ fn malformed_lines_get_errors_and_change_nothing() {
     assert_eq!(partition(&cluster)["epoch"], gained["epoch"]);
 
     Sidecar::start(&cluster, "s --shards 2", "").exits(1, "has 1 shards, not 2");
+    Sidecar::start(&cluster, "s --capacity gpu=1 --resources gpu=[0]", "").exits(2, "in both");
     Sidecar::start(&cluster, "s --named", "").exits(1, "named");
     Sidecar::start(&cluster, "absent", "").exits(2, "--shards COUNT or --named");
     cluster

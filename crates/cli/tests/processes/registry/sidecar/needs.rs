@@ -30,7 +30,7 @@ fn a_program_gets_the_units_of_its_shard_and_reports_its_load_and_its_peer() {
     let token = totals.receives("gained")["token"].take();
     operate(&cluster, "shards connect ingest totals");
 
-    let flags = "--capacity gpu=[g7],memory=1GiB --labels disk=ssd --map-of totals";
+    let flags = "--resources gpu=[g7],memory=1GiB --labels disk=ssd --map-of totals";
     let ingest = Scripted::start(&cluster, &format!("ingest {flags} {PATIENT}"));
     let mut map = ingest.receives("map");
     assert_eq!(map["set"], "totals");
