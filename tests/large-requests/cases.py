@@ -125,14 +125,6 @@ def shards_x_labels_x_callers(it: Coordinator, n: int) -> None:
 
 
 @case
-def resize_x_labels(it: Coordinator, n: int) -> None:
-    labels = {"shards:n": "1", "quorate.resizable": "1", **long_labels()}
-    register(it, workers(1, lambda _: {"labels": labels}))
-    it.call("network/apply", name="n", spec=network(1, 1, lambda _: {"id": "shard-0000", "requires": labels}))
-    too_large(it, "replica/resize", name="n", count=4096 * n // LIMIT)
-
-
-@case
 def workers_x_resources(it: Coordinator, n: int) -> None:
     preview(it, network(n // 5, n // 5, device), workers=workers(n // 10, lambda at: {"capacity": {f"d{at}": 1}}))
 

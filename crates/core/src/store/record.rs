@@ -148,7 +148,7 @@ pub struct Network {
 
 /// The user's description of a network.
 ///
-/// In canonical form, processes are sorted by id and connections by (from, to). [`crate::registry::network`]
+/// In canonical form, processes are sorted by id and connections by (from, to). [`crate::dataflow::network`]
 /// defines what is valid.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetworkSpec {

@@ -2,7 +2,7 @@
 //! scaler follow.
 //!
 //! One command stores both at one revision. The state holds the options as JSON in the entry
-//! [`options_key`](crate::registry::network::options_key), where workers of every release watch them.
+//! `options_key`, where workers of every release watch them.
 //! [`NetworkOptions::decode`] is the only parser of that entry.
 
 mod config;

@@ -1,6 +1,6 @@
 //! The numbers of a network's partitions.
 //!
-//! Invariants, from [`WITH_STABLE_NUMBERS`] on: a partition keeps its number for life, and a new one gets a number that
+//! Invariants, from `WITH_STABLE_NUMBERS` on: a partition keeps its number for life, and a new one gets a number that
 //! its network has never used, also not for a tombstone. A network that is deleted and applied again is a new one, and
 //! is numbered from 0. Below that level, the numbers have no gaps, so the last partitions take over those that become free.
 
