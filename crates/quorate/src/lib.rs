@@ -108,11 +108,11 @@ pub mod store {
         sessions::session::Clock,
     };
     pub use quorate_core::{
-        Attribution, Change, ClusterId, Entry, Epoch, Filter, Guard, Key, KeyRange, KeyedRecord,
-        Kind, LogIndex, MemberId, Name, Notice, NoticeKind, Operation, OperationReply, Origin,
-        PartitionId, Precondition, Reason as RejectionReason, Record, RecordId, RecordValue,
-        Rejection, RestoreEpoch, Revision, SessionId, Term, Test, Transaction, TransactionReply,
-        Versioned,
+        Attribution, Change, ClusterId, Entry, Epoch, Filter, Guard, InvalidPartitionName, Key,
+        KeyRange, KeyedRecord, Kind, LogIndex, MemberId, Name, Notice, NoticeKind, Operation,
+        OperationReply, Origin, PartitionId, Precondition, Reason as RejectionReason, Record,
+        RecordId, RecordValue, Rejection, RestoreEpoch, Revision, SessionId, Term, Test,
+        Transaction, TransactionReply, Versioned,
         base::{key::UnknownKind, name::InvalidName},
     };
 }
