@@ -20,11 +20,11 @@ use crate::{
     },
     cluster::alert::{AlertContent, AlertId, Severity},
     connections::connection::ConnectionPolicy,
-    dataflow::definition::NetworkOptions,
+    dataflow::{definition::NetworkOptions, network::described::DescribedPartitions},
     internal::define_network,
     registry::{
-        described::DescribedPartitions,
         policy::PolicyCommand,
+        set::{SetCommand, ShardSet, ShardSetOptions, workers::WorkerOptions},
         standbys::ReplicaStep,
         status::{Abilities, Report},
     },
@@ -106,6 +106,32 @@ pub fn register_worker(state: &mut State, worker: &str) -> Owner {
     owner
 }
 
+/// Registers the worker `SET.IDENTITY` of an existing set, with a session of its own.
+pub fn register_member(
+    state: &mut State,
+    set: &str,
+    identity: &str,
+    capacity: Option<u32>,
+) -> Owner {
+    let set = ShardSet::find(state, &name(set)).expect("the set exists");
+    let session = open_session(state, identity);
+    let identity = Some(identity.to_owned());
+    let options = WorkerOptions { identity, capacity, zone: None, is_resizable: true };
+    let command =
+        set.registration("127.0.0.1:1", &options, session).expect("the options are valid");
+    let owner = Owner { worker: command.name.clone(), session };
+    accept(state, &Command::RegisterWorker(command));
+    owner
+}
+
+/// Creates a named set with the partitions `t0`, `t1`, and so on.
+pub fn create_named_set(state: &mut State, set: &str, partitions: u32) {
+    let options = ShardSetOptions::default();
+    accept(state, &Command::Set(SetCommand::Create { name: name(set), count: None, options }));
+    let add = (0..partitions).map(|number| format!("t{number}")).collect();
+    accept(state, &Command::Set(SetCommand::Change { name: name(set), add, remove: Vec::new() }));
+}
+
 /// A network of processes `p0`, `p1`, ..., each connected to the next and each in a partition of its own.
 #[must_use]
 pub fn chain(network: &str, partitions: u32) -> ApplyNetwork {
@@ -133,7 +159,7 @@ pub fn every_kind() -> State {
     for network in ["n", "m"] {
         accept(&mut state, &Command::ApplyNetwork(chain(network, 3)));
         let grants = owners.iter().zip(0..).map(|(owner, index)| Grant {
-            partition: PartitionId { network: name(network), index },
+            partition: PartitionId::new(name(network), index),
             owner: owner.clone(),
         });
         accept(&mut state, &Command::AssignPartitions { grants: grants.collect() });
@@ -190,6 +216,8 @@ pub fn every_kind() -> State {
     let described = DescribedPartitions { count: 2, shares: vec![] };
     accept(&mut state, &Command::ReshapeNetwork(ReshapeNetwork { network, described }));
     add_standby(&mut state, &owners[1]);
+    let create = SetCommand::Create { name: name("s"), count: None, options: Default::default() };
+    accept(&mut state, &Command::Set(create));
     state
 }
 

@@ -8,7 +8,7 @@ pub use quorate_core::{
         DeadLetterOverflow, EdgeOptions, EdgeShare, NetworkDefinition, NetworkOptions,
         OwnershipOptions, ProcessConfig, ProcessOptions, ShardCount, Spread,
     },
-    registry::network::options_key,
+    dataflow::network::options_key,
 };
 use quorate_proto::{
     ConvertError,
@@ -143,6 +143,7 @@ impl Read for GetDefinition {}
 
 impl Operation for GetDefinition {
     type Output = NetworkDefinition;
+    const HAS_LEVEL_HEADER: bool = true;
     rpc!(
         Read,
         definition_service_client::DefinitionServiceClient.get(GetNetworkRequest)

@@ -20,7 +20,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::{
-    Context, follow, messages, plan, policies, reshape, scale, state, top, unlimited, views,
+    Context, follow, messages, plan, policies, reshape, scale, shards, state, top, unlimited, views,
 };
 use crate::{
     args::{Follow, NetworkCommand, NetworkFile, PartitionCommand},
@@ -30,6 +30,9 @@ use crate::{
 
 /// Runs a `network` subcommand.
 pub(super) async fn run(context: &Context, command: NetworkCommand) -> Result<()> {
+    if let Some(name) = command.network() {
+        shards::refuse_as_network(context, &context.client()?, name).await?;
+    }
     match command {
         NetworkCommand::Apply(args) => apply(context, args.file, args.force).await,
         NetworkCommand::Pause { name } => state::pause(context, &name).await,
@@ -78,9 +81,13 @@ pub(super) async fn run_partition(context: &Context, command: PartitionCommand) 
         }
         PartitionCommand::Resume { ids } => return policies::resume(context, &ids).await,
         PartitionCommand::Split { id, into, dry_run } => {
+            shards::refuse_as_network(context, &context.client()?, &id.network).await?;
             return reshape::split(context, &id, into, dry_run).await;
         }
         PartitionCommand::Merge { ids, dry_run } => {
+            if let Some(first) = ids.first() {
+                shards::refuse_as_network(context, &context.client()?, &first.network).await?;
+            }
             return reshape::merge(context, ids, dry_run).await;
         }
     };
@@ -151,6 +158,7 @@ async fn apply(context: &Context, args: NetworkFile, force: bool) -> Result<()> 
     let is_named = args.name.is_some();
     let (name, definition) = read(args)?;
     let client = context.client()?;
+    shards::refuse_as_network(context, &client, &name).await?;
     if !is_named && !force {
         let other = other_network(&client, &name, &definition.spec).await;
         if let Some(why) = other.map_err(|error| context.explain(&error))? {

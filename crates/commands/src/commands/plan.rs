@@ -5,7 +5,7 @@ use quorate_client::{Consistency, FoundPartition, internal::preview_loss};
 use quorate_core::{ApplyOutcome, Filter, Name, PartitionId, PartitionState};
 use serde_json::json;
 
-use super::{Context, decisions, network, policies::hold_rows, unlimited};
+use super::{Context, decisions, network, policies::hold_rows, shards, unlimited};
 use crate::{
     args::{NetworkGraph, NetworkPlan},
     failure::Failure,
@@ -27,6 +27,7 @@ pub(super) async fn plan_network(context: &Context, args: NetworkPlan) -> Result
     let workers = args.workers.map(|file| network::read_workers(&file)).transpose()?;
     let supposed = workers.clone().unwrap_or_default();
     let client = context.client()?;
+    shards::refuse_as_network(context, &client, &name).await?;
     let call = client.plan_definition(&name, definition.clone(), supposed);
     let planned = call.await.map_err(|error| context.explain(&error))?.value;
     match workers {
@@ -110,7 +111,7 @@ fn alive(partitions: &[FoundPartition]) -> impl Iterator<Item = &FoundPartition>
 
 fn places(partitions: &[FoundPartition]) -> Places {
     let places = alive(partitions).flat_map(|(id, found)| {
-        found.value.processes.iter().map(|process| (process.id.clone(), id.index))
+        found.value.processes.iter().map(|process| (process.id.clone(), id.index()))
     });
     places.collect()
 }

@@ -13,7 +13,7 @@ use quorate_json::{
 use serde::{Serialize, Serializer, ser::SerializeMap};
 
 use super::{
-    Column::{self, Left, Right, Text},
+    Column::{self, Id, Left, Right, Text},
     Row, text,
 };
 
@@ -84,7 +84,7 @@ impl Row for EntryRow {
 
 impl Row for PartitionRow {
     const COLUMNS: &'static [Column] = &[
-        Left("ID"),
+        Id("ID"),
         Left("STATE"),
         Left("OWNER"),
         Left("TOKEN"),
@@ -97,16 +97,19 @@ impl Row for PartitionRow {
     const SPARE: &'static [&'static str] = &["FIRST", "DEMAND", "TARGET"];
 
     fn cells(&self) -> Vec<String> {
+        // A shard has no processes, and so no share of a network's load.
+        let unless_shard =
+            |cell: String| if self.processes.is_empty() { "-".to_owned() } else { cell };
         vec![
-            self.id.clone(),
+            text::id(&self.id),
             self.state.to_owned(),
             text::or_dash(self.owner.as_deref()),
             text::token(self.epoch.as_deref()),
             text::or_dash(self.target.as_deref()),
-            percent(self.load_ppm),
+            unless_shard(percent(self.load_ppm)),
             demand(&self.demand) + &constraints(&self.requires, None, &self.apart.join(" ")),
-            self.processes.len().to_string(),
-            text::shorten(&self.processes.join(" ")),
+            unless_shard(self.processes.len().to_string()),
+            unless_shard(text::shorten(&self.processes.join(" "))),
         ]
     }
 }

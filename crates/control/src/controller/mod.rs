@@ -14,6 +14,7 @@
 pub mod balancer;
 mod changes;
 mod connection_manager;
+mod converter;
 #[cfg(test)]
 mod day;
 mod deployer;
@@ -28,6 +29,8 @@ mod partitioner;
 mod runner;
 pub mod scaler;
 mod scheduler;
+#[cfg(test)]
+mod sets;
 mod timeline;
 
 use std::sync::Arc;
@@ -54,6 +57,7 @@ pub(crate) fn start(
     keep::<partitioner::Partitioner>(tasks, with);
     keep::<deployer::Deployer>(tasks, with);
     keep::<janitor::Janitor>(tasks, with);
+    keep::<converter::Converter>(tasks, with);
 }
 
 fn keep<C: runner::Controller>(

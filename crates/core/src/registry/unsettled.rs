@@ -1,15 +1,21 @@
 //! The index of unsettled records, and the lookups of a worker's partitions, which replace scans of all partitions.
 //!
 //! A partition is settled while it is assigned and has no target. A connection status is settled unless it has failed,
-//! or is broken and to be retried. Invariant: the index is derived from the records and updated with every change.
+//! or is broken and to be retried. A partition's status is settled while it is served without an error.
+//!
+//! Invariant: the index is derived from the records and updated with every change.
 
 use std::borrow::Cow;
 
 use bytes::Bytes;
 
 use crate::{
-    base::{key::Key, name::Name},
+    base::{
+        key::{Key, KeyRange},
+        name::Name,
+    },
     connections::connection::ConnectionState,
+    registry::status::OwnerState,
     store::{
         key_map::KeyMap,
         kind::RecordValue,
@@ -36,11 +42,21 @@ impl Unsettled {
     }
 }
 
-/// Returns the partitions that are unowned, moving or deleted, or the connection statuses that have failed or
-/// are to be retried, in key order.
+/// Returns the partitions that are unowned, moving or deleted, or the unsettled statuses of partitions or
+/// connections, in key order.
 pub fn unsettled<T: RecordValue>(state: &State) -> impl Iterator<Item = Found<'_, T>> {
     let keys = state.in_use.unsettled.0.iter_from(&Key { kind: T::KIND, bytes: Bytes::new() });
     keys.take_while(|(key, ())| key.kind == T::KIND).filter_map(|(key, ())| find(state, key))
+}
+
+/// Returns the partitions of one set or network that are unowned, moving or deleted.
+pub(crate) fn unsettled_in<'a>(
+    state: &'a State,
+    network: &Name,
+) -> impl Iterator<Item = &'a Partition> + use<'a> {
+    let range = KeyRange::in_network(Partition::KIND, network);
+    let keys = state.in_use.unsettled.0.iter_from(&range.first());
+    keys.take_while(move |(key, ())| range.contains(key)).filter_map(|(key, ())| state.value(key))
 }
 
 /// Returns the partitions that a worker owns, including those being released, in key order.
@@ -60,6 +76,7 @@ fn find<'a, T: RecordValue>(state: &'a State, key: &'a Key) -> Option<Found<'a, 
 fn is_unsettled(record: &Record) -> bool {
     match record {
         Record::Partition(it) => it.state != PartitionState::Assigned || it.target.is_some(),
+        Record::PartitionStatus(it) => it.state != OwnerState::Serving || !it.error.is_empty(),
         Record::ConnectionStatus(it) => {
             matches!(it.state, ConnectionState::Broken | ConnectionState::Failed)
                 && !it.awaits_link()

@@ -31,9 +31,12 @@ use crate::{
         connection::{ConnectionReport, ConnectionStep},
         link::LinkCommand,
     },
-    dataflow::{apply::definition::DefineNetwork, throughput::Throughput},
+    dataflow::{
+        apply::definition::DefineNetwork, network::described::DescribedPartitions,
+        throughput::Throughput,
+    },
     keys::{etcd::EtcdCommand, expiry::ExpiryCommand},
-    registry::{described::DescribedPartitions, plan::Basis, policy::PolicyCommand},
+    registry::{plan::Basis, policy::PolicyCommand, set::SetCommand},
     sessions::apply::eviction::Eviction,
     store::record::{Load, NetworkSpec, Owner, Record},
 };
@@ -268,6 +271,8 @@ pub enum Command {
         /// A label that identifies the client. May be empty.
         label: String,
     },
+    /// Creates, changes or deletes a shard set.
+    Set(SetCommand),
 }
 
 /// A network whose partitions the leader splits or merges.
@@ -505,7 +510,7 @@ pub struct ApplyNetwork {
     /// The new spec. Apply sorts it into canonical order.
     pub spec: NetworkSpec,
     /// The plan: for each process of the canonical (sorted by id) spec, its partition's number.
-    /// Every number below `spec.policy.partitions` occurs.
+    /// As many numbers occur as `spec.policy.partitions` says. `dataflow::network::numbers` has their rules.
     pub assignment: Vec<u32>,
     /// The `modified` revision of the network's record that the plan was based on, or `None` if the
     /// network must not exist. On a mismatch the command is rejected as a stale plan.

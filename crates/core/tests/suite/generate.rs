@@ -8,7 +8,7 @@ use quorate_core::{
     Applied, ApplyNetwork, Call, ClusterId, Command, ConnectionPolicy, Identity, Key, KeyRange,
     Kind, Level, Name, NetworkSpec, Operation, Origin, Parallelism, PartitionId, PartitionPolicy,
     Precondition, Process, ProcessEdge, Record, Request, Resources, RestoreEpoch, Revision, Serial,
-    Stamp, State, Test, Transaction, apply_request, digest, registry::constraint,
+    Stamp, State, Test, Transaction, apply_request, dataflow::network::constraint, digest,
 };
 
 use crate::{
@@ -91,6 +91,15 @@ fn plan(state: &State, name: &Name, spec: &NetworkSpec, seeds: &[u32], stale: bo
         spec.canonicalize();
         settle(&spec, &mut assignment);
     }
+
+    // The first partitions continue those that the network has.
+    let live = state.all_in::<quorate_core::Partition>(&name);
+    let live = live.filter(|(_, it)| it.state != quorate_core::PartitionState::Deleted);
+    let mut former: Vec<_> = live.map(|(id, _)| Some(id.index())).collect();
+    former.sort_unstable();
+    former.resize(partitions as usize, None);
+    let numbers = quorate_core::dataflow::network::numbers::assign(state, &name, &former);
+    let assignment = assignment.iter().map(|position| numbers[*position as usize]).collect();
     Command::ApplyNetwork(ApplyNetwork { name, spec, assignment, basis })
 }
 
@@ -142,7 +151,7 @@ fn prelude() -> Vec<Step> {
         connection: quorate_core::ConnectionPolicy::default(),
     };
     let network = Action::Network { name: name("n"), spec, seeds: vec![1; 8], stale: false };
-    let ids = (0..2).map(|index| PartitionId { network: name("n"), index }).collect();
+    let ids = (0..2).map(|index| PartitionId::new(name("n"), index)).collect();
     let session = |act| Action::Session(act, 0);
     let ask = |tenant, partition| {
         let amount = [(name(Resources::CPU_MILLIS), 3)].into_iter().collect();

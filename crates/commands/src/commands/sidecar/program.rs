@@ -9,7 +9,7 @@ use quorate_client::{
     internal::when_some,
     sessions::session::{BootClock, Clock as _},
 };
-use quorate_worker::guard::{Daemons, Guard, Guarded, How, News};
+use quorate_supervisor::{Daemons, Guard, Guarded, How, News};
 use rustix::process::Signal;
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader},
@@ -20,8 +20,8 @@ use tokio::{
 use super::protocol::{Event, LINE_BYTES_MAX};
 use crate::failure::Failure;
 
-/// The most input that the program may leave unread.
-const UNREAD_BYTES_MAX: usize = 64 << 20;
+/// The most input that the program may leave unread. A map and a `gained` for each partition of the largest set fit in it.
+const UNREAD_BYTES_MAX: usize = 256 << 20;
 /// Smaller extensions of the deadline are not worth a message to the supervisor.
 const EXTENSION_MIN: Duration = Duration::from_millis(10);
 
@@ -146,7 +146,16 @@ impl Program {
 
     /// Asks a program that owns nothing to exit, and kills it after `limit`.
     pub(super) async fn terminate(&mut self, limit: Duration) -> Result<()> {
-        self.extend(BootClock.now() + limit * 2);
+        self.extend(BootClock.now() + limit * 3);
+        // Otherwise its input could end in the middle of a line, such as a long map.
+        let flushed = async {
+            while !self.is_flushed() && self.input.is_some() && !self.has_ended {
+                if self.next().await.is_err() {
+                    break;
+                }
+            }
+        };
+        drop(timeout(limit, flushed).await);
         self.input = None;
         if !self.end(Signal::TERM, limit).await {
             self.end(Signal::KILL, limit).await;

@@ -15,7 +15,7 @@ use crate::network::{Planned, plan_apply};
 const COOLDOWN_MS: u64 = 600_000;
 
 fn id(index: u32) -> PartitionId {
-    PartitionId { network: name("net"), index }
+    PartitionId::new(name("net"), index)
 }
 
 struct Cluster {
@@ -69,8 +69,8 @@ impl Cluster {
     }
 
     fn own_all(&mut self) {
-        let grant = |index| Grant { partition: id(index), owner: self.owner.clone() };
-        let grants = (0..self.partitions()).map(grant).collect();
+        let grant = |(partition, _)| Grant { partition, owner: self.owner.clone() };
+        let grants = self.state.all::<quorate_core::Partition>().map(grant).collect();
         self.run(&Command::AssignPartitions { grants });
     }
 

@@ -2,11 +2,10 @@
 //! scaler follow.
 //!
 //! One command stores both at one revision. The state holds the options as JSON in the entry
-//! [`options_key`](crate::registry::network::options_key), where workers of every release watch them.
+//! `options_key`, where workers of every release watch them.
 //! [`NetworkOptions::decode`] is the only parser of that entry.
 
 mod config;
-pub(crate) mod ownership;
 mod shards;
 #[cfg(test)]
 mod tests;
@@ -16,11 +15,8 @@ use std::{collections::BTreeMap, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
-pub use self::{
-    config::ProcessConfig,
-    ownership::{OwnershipOptions, Spread},
-    shards::ShardCount,
-};
+pub use self::{config::ProcessConfig, shards::ShardCount};
+pub use crate::registry::options::{OwnershipOptions, Spread};
 use crate::{
     base::{
         extensible::{Since, extensible},

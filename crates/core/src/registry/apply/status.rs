@@ -14,7 +14,7 @@ use crate::{
     base::{
         id::{Epoch, Revision, SessionId},
         key::{Key, PartitionId},
-        level::{WITH_BREAKERS, WITH_POSTPONED_MOVES},
+        level::{WITH_BREAKERS, WITH_POSTPONED_MOVES, WITH_SETS},
         name::Name,
     },
     registry::{
@@ -96,7 +96,14 @@ fn apply(draft: &mut Draft<'_>, session: SessionId, id: &PartitionId, report: &R
     }
 
     let Some(found) = partition(draft, &Key::partition(id)) else { return false };
-    if found.state == PartitionState::Deleted && !matches!(report, Report::Released(..)) {
+    let counts_if_deleted = match report {
+        Report::Released(..) => true,
+        // A removal keeps the epoch, so the owner may give the partition back before it has noticed that.
+        Report::Failed(..) => draft.state().level() >= WITH_SETS,
+        Report::SaveFailed(..) => draft.policy(id).must_release,
+        _ => false,
+    };
+    if found.state == PartitionState::Deleted && !counts_if_deleted {
         return false;
     }
     if let Report::StateLost(cause) = report {
@@ -129,6 +136,13 @@ fn apply(draft: &mut Draft<'_>, session: SessionId, id: &PartitionId, report: &R
         Report::Kept(_) => kept(draft, id, owner),
         Report::TaskFailed(_, error) => task_failed(draft, id, owner, error),
         Report::Released(_, seen) => released(draft, id, &found, *seen),
+        // If its name has returned, that is a new partition, which has not failed.
+        Report::Failed(..)
+            if found.state == PartitionState::Deleted || draft.policy(id).must_release =>
+        {
+            ownership::relinquish(draft, &Key::partition(id), Ending::Released);
+            true
+        }
         Report::Failed(_, error) => failed(draft, id, owner, error),
         Report::SaveFailed(_, error) => save_failed(draft, id, &found, owner, error),
         Report::PreloadFailed(error) => {
@@ -326,6 +340,7 @@ fn postpone(draft: &mut Draft<'_>, id: &PartitionId, partition: &Partition, owne
     let is_insisted =
         state.worker(&owner.worker).is_some_and(|worker| has_announced_stop(state, worker))
             || is_evicted(state, owner.session)
+            || draft.policy(id).must_release
             || draft.options(&id.network).release_deadline_ms.is_some();
     let continues = partition.target.is_some() || !is_active(draft, &owner.worker);
     if state.level() < WITH_POSTPONED_MOVES || is_insisted || !continues {

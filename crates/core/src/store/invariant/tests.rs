@@ -168,7 +168,7 @@ fn keys_and_settings() {
     says(&with(Kind::Setting, "value_bytes_max", Record::Setting("0".into())), "is valid");
     says(&with(Kind::Setting, "unknown", Record::Setting("1".into())), "is valid");
     let partition = Record::Partition(Arc::new(partition(&sound(), "n/0")));
-    says(&with(Kind::Partition, "n/00", partition.clone()), "the key is canonical");
+    says(&with(Kind::Partition, "n/", partition.clone()), "the key is canonical");
     says(&with(Kind::Partition, "m/0", partition), "without a network");
     let mut state = sound();
     Arc::make_mut(&mut state.settings).value_bytes_max = 98;
@@ -224,7 +224,7 @@ fn histories() {
 fn descriptions() {
     says(&with_network(|network| network.spec.processes.reverse()), "canonical order");
     says(&with_network(|network| network.spec.policy.partitions = 0), "is valid");
-    says(&with_network(|network| network.spec.policy.partitions = 3), "its partitions are 0..3");
+    says(&with_network(|network| network.spec.policy.partitions = 3), "it has 3 partitions");
     says(&with_network(|network| network.generation = Generation(0)), "its generation");
     let lost = |network: &mut crate::Network| drop(network.spec.processes.pop());
     says(&with_network(lost), "c is a process of its network");
@@ -251,7 +251,7 @@ fn partitions() {
     assert!(message.contains("its load") || message.contains("exactly one partition"), "{message}");
     let mut state = sound();
     write(&mut state, key(Kind::Partition, "n/1"), None);
-    says(&violation(&state), "its partitions are 0..2");
+    says(&violation(&state), "it has 2 partitions");
 }
 
 /// `a` is in one partition, `b` and `c` are in the other.
@@ -379,7 +379,7 @@ fn connected() -> State {
     let session = SessionId { restore: RestoreEpoch(1), revision: state.revision().next() };
     let owner = Owner { worker: name("w"), session };
     let grant = |index| crate::Grant {
-        partition: crate::PartitionId { network: name("n"), index },
+        partition: crate::PartitionId::new(name("n"), index),
         owner: owner.clone(),
     };
     let commands = [
@@ -492,7 +492,7 @@ fn pools_and_allocations() {
     says(&with_allocation(|it| it.amount = cpus(5)), "5 cpu is granted to None, at most Some(4)");
     says(&with_allocation(|it| it.amount = cpus(0)), "its amount is valid");
     says(&with_allocation(|it| it.tenant = name("b")), "its pool has its tenant b");
-    let of = |index| PartitionId { network: name("n"), index };
+    let of = |index| PartitionId::new(name("n"), index);
     let held_by = |id| with_allocation(|it| it.holder = crate::Holder::Partition(id));
     says(&held_by(of(7)), "its partition n/7 exists");
     says(&held_by(of(0)), "it is granted to the owner of n/0");
@@ -549,7 +549,7 @@ fn what_is_required() {
     says(&with(&waiting, 1), "it alone was asked for");
     waiting.required = true;
     says(&with(&waiting, 0), "a partition holds what is required");
-    waiting.holder = crate::Holder::Partition(PartitionId { network: name("n"), index: 0 });
+    waiting.holder = crate::Holder::Partition(PartitionId::new(name("n"), 0));
     assert_eq!(with(&waiting, 3), "");
     says(&with(&waiting, 0), "n/0 requires nothing else");
 }

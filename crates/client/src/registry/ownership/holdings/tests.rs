@@ -17,6 +17,8 @@ enum Step {
     KeepAfterAll,
     ChangeProcesses,
     Delete,
+    Remove,
+    AddAgain,
     TakeAway,
     TakeRelease,
     /// What the worker hears.
@@ -34,6 +36,8 @@ fn step() -> impl Strategy<Value = Step> {
         1 => Just(Step::KeepAfterAll),
         2 => Just(Step::ChangeProcesses),
         1 => Just(Step::Delete),
+        1 => Just(Step::Remove),
+        1 => Just(Step::AddAgain),
         1 => Just(Step::TakeAway),
         4 => Just(Step::TakeRelease),
         8 => Just(Step::ReceiveChange),
@@ -46,6 +50,8 @@ fn step() -> impl Strategy<Value = Step> {
 struct Model {
     revision: u64,
     record: Option<Partition>,
+    /// Whether its name has returned, so that the request to release is final.
+    has_returned: bool,
     changes: VecDeque<Option<Partition>>,
     releases: VecDeque<OwnedPartition>,
     answers: VecDeque<OwnedPartition>,
@@ -66,7 +72,7 @@ fn owner() -> Owner {
 }
 
 fn key() -> Key {
-    Key::partition(&PartitionId { network: Name::new("net").unwrap(), index: 0 })
+    Key::partition(&PartitionId::new(Name::new("net").unwrap(), 0))
 }
 
 fn processes(parallelism: u32) -> Vec<PlacedProcess> {
@@ -85,6 +91,7 @@ impl Model {
         Self {
             revision: 1,
             record: None,
+            has_returned: false,
             changes: VecDeque::new(),
             releases: VecDeque::new(),
             answers: VecDeque::new(),
@@ -128,6 +135,7 @@ impl Model {
 
     /// The ownership ends.
     fn relinquish(&mut self) {
+        self.has_returned = false;
         self.change(|record, _| {
             record.owner = None;
             if record.state != PartitionState::Deleted {
@@ -156,7 +164,9 @@ impl Model {
             Step::AskBack if state == Some(PartitionState::Assigned) => {
                 self.change(|record, _| record.state = PartitionState::Releasing);
             }
-            Step::KeepAfterAll if state == Some(PartitionState::Releasing) => {
+            Step::KeepAfterAll
+                if state == Some(PartitionState::Releasing) && !self.has_returned =>
+            {
                 self.change(|record, _| record.state = PartitionState::Assigned);
             }
             Step::ChangeProcesses if self.is_owned() => self.change(|record, epoch| {
@@ -170,6 +180,13 @@ impl Model {
                 self.change(|record, epoch| {
                     (record.epoch, record.state) = (Some(epoch), PartitionState::Deleted);
                 });
+            }
+            Step::Remove if self.is_owned() => {
+                self.change(|record, _| record.state = PartitionState::Deleted);
+            }
+            Step::AddAgain if state == Some(PartitionState::Deleted) => {
+                self.has_returned = true;
+                self.change(|record, _| record.state = PartitionState::Releasing);
             }
             Step::TakeAway if self.is_owned() => self.relinquish(),
             Step::TakeRelease => self.take_release(),
@@ -314,4 +331,32 @@ fn what_was_released_does_not_begin_again_when_the_stream_is_behind() {
     }
     assert!(model.running.is_none());
     model.settle();
+}
+
+#[test]
+fn a_removed_partition_may_act_until_it_is_released_also_if_its_name_returns() {
+    let mut model = Model::new();
+    for step in [Step::Grant, Step::Remove, Step::AddAgain] {
+        model.step(step);
+        model.step(Step::ReceiveChange);
+    }
+    let running = model.running.clone().unwrap();
+    assert!(model.must_stop && running.may_act() && running.is_removed);
+
+    model.step(Step::Stop);
+    model.settle();
+    assert!(!running.may_act());
+}
+
+#[test]
+fn a_conversion_that_removes_the_processes_causes_no_event() {
+    let mut model = Model::new();
+    model.step(Step::Grant);
+    model.step(Step::ReceiveChange);
+
+    let converted = Partition { processes: Vec::new(), ..model.record.clone().unwrap() };
+    let revision = Revision(model.revision);
+    let records = vec![(key(), versioned(converted))];
+    model.holdings.apply(WatchEvent::Snapshot { revision, records });
+    assert!(model.holdings.apply(WatchEvent::SnapshotEnd { revision }).is_empty());
 }

@@ -1,8 +1,9 @@
 //! Workers that join get their share promptly, with few moves and without churn.
 
 use quorate_core::{
-    Command, Connection, Resources,
+    Command, Connection, Resources, SetCommand,
     fixtures::{chain, name, resources},
+    internal::shard_set::SETS_LABEL,
     registry::plan::Basis,
 };
 
@@ -91,12 +92,20 @@ fn rolling_restarts_end_even_at_any_pace_and_any_number_of_times() {
 #[test]
 fn another_service_with_the_same_components_makes_no_deploy_a_crash_loop() {
     for (label, value) in [("shards:", "64"), ("quorate.serves:", "yes")] {
-        let labels = |service: &str| vec![(format!("{label}{service}"), value.to_owned())];
-        let mut network = shards("carts", 64, &cpu());
-        if label == "shards:" {
-            network.spec.processes.iter_mut().for_each(|it| it.requires.extend(labels("carts")));
+        let knows_sets = (SETS_LABEL.0.to_owned(), SETS_LABEL.1.to_owned());
+        let labels = |service: &str| {
+            vec![(format!("{label}{service}"), value.to_owned()), knows_sets.clone()]
+        };
+        let is_set = label == "shards:";
+        let mut cluster = Simulation::new((!is_set).then(|| shards("carts", 64, &cpu())));
+        if is_set {
+            let options = Default::default();
+            cluster.apply(Command::Set(SetCommand::Create {
+                name: name("carts"),
+                count: Some(64),
+                options,
+            }));
         }
-        let mut cluster = Simulation::new([network]);
         cluster.labels = labels("other");
         cluster.start("carts-a");
         cluster.labels = labels("carts");
@@ -193,10 +202,10 @@ fn skewed_loads_are_balanced_within_a_fleet_that_is_neither_busiest_nor_idlest()
     }
     cluster.run(40_000);
     let hot = cluster.partitions_of("users-a");
-    let load = |index| if hot.iter().any(|it| it.index == index) { 800_000 } else { 200_000 };
+    let load = |index| if hot.iter().any(|it| it.index() == index) { 800_000 } else { 200_000 };
     cluster.report("users", |index| Some(load(index)));
     assert!(cluster.run(LONG_MS) > 0);
-    let sum = |worker| cluster.partitions_of(worker).iter().map(|it| load(it.index)).sum::<u64>();
+    let sum = |worker| cluster.partitions_of(worker).iter().map(|it| load(it.index())).sum::<u64>();
     let loads = ["users-a", "users-b", "users-c"].map(sum);
     assert!(loads.iter().all(|it| it.abs_diff(4_000_000) <= 400_000), "{loads:?}");
 }
@@ -209,7 +218,7 @@ fn a_joiner_gets_a_share_of_the_load_and_fluctuations_move_nothing() {
         cluster.report("carts", |index| Some(load(index)));
         cluster.start("carts-d");
         assert!(cluster.run(1_200) <= 16);
-        let taken: u64 = cluster.partitions_of("carts-d").iter().map(|it| load(it.index)).sum();
+        let taken: u64 = cluster.partitions_of("carts-d").iter().map(|it| load(it.index())).sum();
         assert!(taken.abs_diff(2_300_000) <= 230_000, "{taken}");
         cluster.changes_leader = true;
         cluster.run(3_000);

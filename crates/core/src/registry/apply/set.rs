@@ -1,0 +1,256 @@
+//! The commands of shard sets.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use super::{ownership, policy::Ending, resize};
+use crate::{
+    base::{
+        key::{Key, KeyRange, Kind, PartitionId},
+        name::Name,
+    },
+    registry::{
+        options::OwnershipOptions,
+        policy::{BreakerOf, DeletedSet, LostPools},
+        set::{
+            Members, SHARDS_MAX, Set, ShardSet, ShardSetOptions, former, new_partition,
+            workers::{counting_shards, set_of},
+        },
+    },
+    store::{
+        apply::draft::Draft,
+        mutation::InternalMutation,
+        record::{Partition, PartitionState, Record, Worker},
+        rejection::{Reason, Rejection},
+        reply::Reply,
+        state::State,
+    },
+};
+
+pub(crate) fn create(
+    draft: &mut Draft<'_>,
+    name: &Name,
+    count: Option<u32>,
+    options: &ShardSetOptions,
+) -> Result<Reply, Rejection> {
+    let state = draft.state();
+    let wanted = match count {
+        Some(count) => ShardSet::new(name.as_str(), count)?,
+        None => ShardSet::named(name.as_str())?,
+    };
+    let ownership = options.applied_to(&OwnershipOptions::default());
+    ownership.validate()?;
+    if state.get(&Key::set(name)).or_else(|| state.get(&Key::network(name))).is_some() {
+        return Err(Rejection::new(Reason::StalePlan, format!("the name {name} is taken")));
+    }
+    check_no_remnant(state, &wanted)?;
+
+    let restored = count.and_then(|count| resize::restore_counts(draft, name, count, SHARDS_MAX));
+    let set = Set {
+        is_named: wanted.is_named,
+        initial_count: wanted.initial_count,
+        count: restored.unwrap_or(wanted.count),
+        is_resized: restored.is_some(),
+        ownership,
+    };
+    add_shards(draft, name, 0..set.count);
+    put(draft, name, set);
+    adopt_workers(draft, name);
+    Ok(Reply::Changed { changed: 1 })
+}
+
+/// Counts the capacity of a new record's workers in shards. They may have registered while a set of its name was a network.
+pub(crate) fn adopt_workers(draft: &mut Draft<'_>, name: &Name) {
+    for (id, worker) in draft.state().all::<Worker>() {
+        if set_of(worker).as_ref() == Some(name) {
+            let adopted = counting_shards(worker.clone());
+            if adopted != *worker {
+                draft.put(&Key::worker(&id), Record::Worker(Arc::new(adopted)));
+            }
+        }
+    }
+}
+
+/// Checks that no worker still holds a shard of a deleted set that had this name, and divided the work differently. That work
+/// would have two owners. A shard with the same work is the same partition, so its next grant waits for the release.
+///
+/// # Errors
+/// Fails with `PreconditionFailed`, and names such a shard.
+pub fn check_no_remnant(state: &State, wanted: &ShardSet) -> Result<(), Rejection> {
+    let was_resized = !wanted.is_named && state.policy(&DeletedSet(&wanted.name)).is_some();
+    for (id, partition) in state.all_in::<Partition>(&wanted.name) {
+        let Some(owner) = &partition.owner else { continue };
+        let is_alike = state.worker(&owner.worker).is_some_and(|it| wanted.is_served_by(it));
+        if !is_alike || was_resized || former::is_merged(&id, &partition.processes) {
+            let message = format!(
+                "worker {} has yet to release {id} of the deleted shard set; try again when it has, or its session has expired",
+                owner.worker
+            );
+            return Err(Rejection::new(Reason::PreconditionFailed, message));
+        }
+    }
+    Ok(())
+}
+
+/// Removes and adds partitions of a named set.
+pub(crate) fn change(
+    draft: &mut Draft<'_>,
+    name: &Name,
+    added: &[String],
+    removed: &[String],
+) -> Result<Reply, Rejection> {
+    let state = draft.state();
+    require_named(state, name)?;
+    let (mut added, mut removed) = (ids(name, "add", added)?, ids(name, "remove", removed)?);
+    if let Some(both) = added.intersection(&removed).next() {
+        return Err(Rejection::invalid("remove", format!("must not have {both}, which is added")));
+    }
+
+    let is_live = |id: &PartitionId| {
+        state.partition(id).is_some_and(|it| it.state != PartitionState::Deleted)
+    };
+    added.retain(|id| !is_live(id));
+    removed.retain(is_live);
+    size_after(state, name, added.len(), removed.len())?;
+
+    for id in &removed {
+        ownership::remove(draft, id);
+    }
+    let fresh = Arc::new(new_partition());
+    for id in &added {
+        add(draft, id, &fresh);
+    }
+    Ok(Reply::Changed { changed: u32::try_from(added.len() + removed.len()).unwrap_or(u32::MAX) })
+}
+
+/// Checks that `name` is a named set.
+///
+/// # Errors
+/// Fails like [`ShardSet::find`], and with `PreconditionFailed` for a hashed set.
+pub fn require_named(state: &State, name: &Name) -> Result<(), Rejection> {
+    if ShardSet::find(state, name)?.is_named {
+        return Ok(());
+    }
+    let message = format!(
+        "shard set {name} is hashed, so its shards cannot be added or removed by name; see `quorate shards resize --help`"
+    );
+    Err(Rejection { field: "name".into(), ..Rejection::new(Reason::PreconditionFailed, message) })
+}
+
+/// Returns the size of a set after this many absent names are added, and this many present ones are removed.
+///
+/// # Errors
+/// Fails with `LimitExceeded` if that is more than [`SHARDS_MAX`].
+pub fn size_after(
+    state: &State,
+    name: &Name,
+    added: usize,
+    removed: usize,
+) -> Result<u32, Rejection> {
+    let size = u64::from(state.partitions_in(name)) + added as u64 - removed as u64;
+    let allowed = u32::try_from(size).ok().filter(|size| *size <= SHARDS_MAX);
+    allowed.ok_or_else(|| Rejection::limit("names", "partitions of a set", size, SHARDS_MAX.into()))
+}
+
+/// Checks that a set has the partitions that a list was compared with.
+pub(crate) fn check_basis(state: &State, name: &Name, basis: Members) -> Result<(), Rejection> {
+    if state.members_of(name) == basis {
+        return Ok(());
+    }
+    let message = format!("shard set {name} has changed since it was compared with the list");
+    Err(Rejection::new(Reason::StalePlan, message))
+}
+
+fn ids(set: &Name, field: &str, names: &[String]) -> Result<BTreeSet<PartitionId>, Rejection> {
+    let id = |(at, name): (usize, &String)| {
+        PartitionId::named(set.clone(), name)
+            .map_err(|fault| Rejection::invalid(format!("{field}[{at}]"), fault.to_string()))
+    };
+    names.iter().enumerate().map(id).collect()
+}
+
+/// Adds the shards with these numbers.
+pub(crate) fn add_shards(draft: &mut Draft<'_>, set: &Name, numbers: impl Iterator<Item = u32>) {
+    let fresh = Arc::new(new_partition());
+    for number in numbers {
+        add(draft, &PartitionId::new(set.clone(), number), &fresh);
+    }
+}
+
+/// Adds a partition. If it is still a tombstone, it has its former owner until that has released it.
+fn add(draft: &mut Draft<'_>, id: &PartitionId, fresh: &Arc<Partition>) {
+    let key = Key::partition(id);
+    if InternalMutation::ReturnsBeforeRelease.is_planted() {
+        ownership::relinquish(draft, &key, Ending::Released);
+    }
+    let Some(tombstone) = ownership::partition(draft, &key) else {
+        return draft.put(&key, Record::Partition(Arc::clone(fresh)));
+    };
+    let returning = Partition {
+        owner: tombstone.owner.clone(),
+        epoch: tombstone.epoch,
+        state: PartitionState::Releasing,
+        ..new_partition()
+    };
+    ownership::put(draft, &key, returning);
+    ownership::insist_on_release(draft, id);
+}
+
+/// Starts a resize. Idempotent. Counts the shards that are added.
+pub(crate) fn resize(draft: &mut Draft<'_>, name: &Name, count: u32) -> Result<Reply, Rejection> {
+    let state = draft.state();
+    let stored = record(state, name)?;
+    let before = stored.count;
+    if stored.is_named {
+        return Err(resize::refusal(name, "its partitions are added and removed by name"));
+    }
+    if count == before {
+        return Ok(Reply::Changed { changed: 0 });
+    }
+    if state.partitions_in(name) < before {
+        return Err(resize::refusal(name, "its merged partitions have yet to be released"));
+    }
+    let set = ShardSet::of_record(name, stored);
+    resize::check(state, &set, &new_partition().demand, count, SHARDS_MAX)?;
+
+    put(draft, name, Set { count, is_resized: true, ..stored.clone() });
+    add_shards(draft, name, before..count);
+    Ok(resize::begin(draft, name, before, count))
+}
+
+/// Changes some ownership options of a set, and keeps the others.
+pub(crate) fn configure(
+    draft: &mut Draft<'_>,
+    name: &Name,
+    change: &ShardSetOptions,
+) -> Result<Reply, Rejection> {
+    let stored = record(draft.state(), name)?;
+    let ownership = change.applied_to(&stored.ownership);
+    ownership.validate()?;
+    let has_changed = ownership != stored.ownership;
+    if has_changed {
+        put(draft, name, Set { ownership, ..stored.clone() });
+    }
+    Ok(Reply::Changed { changed: has_changed.into() })
+}
+
+pub(crate) fn delete(draft: &mut Draft<'_>, name: &Name) -> Result<Reply, Rejection> {
+    if !record(draft.state(), name)?.is_named {
+        resize::remember_counts(draft, name);
+    }
+    draft.delete(&Key::set(name));
+    draft.forget(&LostPools(name));
+    draft.forget(&BreakerOf(name));
+    for (key, _) in draft.state().range(&KeyRange::in_network(Kind::Partition, name)) {
+        ownership::delete_or_tombstone(draft, key);
+    }
+    Ok(Reply::Changed { changed: 1 })
+}
+
+pub(crate) fn put(draft: &mut Draft<'_>, name: &Name, set: Set) {
+    draft.put(&Key::set(name), Record::Set(Arc::new(set)));
+}
+
+fn record<'a>(state: &'a State, name: &Name) -> Result<&'a Set, Rejection> {
+    let missing = || Rejection::new(Reason::NotFound, format!("there is no shard set {name}"));
+    state.value(&Key::set(name)).ok_or_else(missing)
+}
