@@ -4,7 +4,7 @@
 //! a worker is in two holdings. A revocation is final: the partition stays `Releasing` until the ownership ends.
 
 use crate::{
-    allocations::{grant::Units, needs::limit_on},
+    allocations::{grant::Units, needs::never_fits},
     base::{
         extensible::extensible,
         key::{Key, PartitionId},
@@ -76,11 +76,8 @@ pub(crate) fn provides(
     let is_listed = |(resource, held): (&Name, &Vec<String>)| {
         units.get(resource).is_some_and(|listed| held.iter().all(|unit| listed.contains(unit)))
     };
-    let fits = |(resource, amount): (&Name, u64)| {
-        limit_on(shard, worker, resource).is_none_or(|most| amount <= most)
-    };
     lacks(worker, shard).is_none()
-        && shard.demand.iter().all(fits)
+        && never_fits(shard, worker).is_none()
         && holding_of(state, id).is_none_or(|holding| holding.worker_units.iter().all(is_listed))
 }
 

@@ -147,6 +147,14 @@ pub fn limit_on(partition: &Partition, worker: &Worker, resource: &Name) -> Opti
     Some(worker.capacity.get(resource)).filter(|capacity| *capacity > 0 || must_be_declared)
 }
 
+/// Returns a resource of which a worker has too little for a partition, even if it owns no other.
+pub(crate) fn never_fits<'a>(partition: &'a Partition, worker: &Worker) -> Option<&'a Name> {
+    let exceeds = |(resource, amount): &(&Name, u64)| {
+        limit_on(partition, worker, resource).is_some_and(|most| *amount > most)
+    };
+    partition.demand.iter().find(exceeds).map(|(resource, _)| resource)
+}
+
 /// Replaces the amounts that `changes` names. 0 removes one.
 pub(crate) fn override_amounts(amounts: &mut Resources, changes: &BTreeMap<Name, u64>) {
     for (resource, amount) in changes {

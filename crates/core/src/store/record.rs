@@ -173,7 +173,7 @@ pub struct PartitionPolicy {
     pub strategy: Name,
     /// The relative size of each partition, by number; each at least 1. Empty means equal sizes.
     pub shares: Vec<u32>,
-    /// The pool from which each partition's demand is allocated, if any.
+    /// The pool that provides those resources of each partition's demand that it has, if any.
     pub pool: Option<Name>,
     /// The tenant that those allocations are charged to. Set if and only if `pool` is.
     pub tenant: Option<Name>,
@@ -271,7 +271,7 @@ pub struct ProcessEdge {
 pub struct Partition {
     /// The processes, sorted by id. Empty exactly in a shard of a [`Set`](crate::Set).
     pub processes: Vec<PlacedProcess>,
-    /// The total resources that the processes need, including their parallelism.
+    /// The total resources that the processes need, including their parallelism. For a shard, what it needs of its worker.
     pub demand: Resources,
     /// The declared load: the [`Resources::dominant_share_ppm`] of the network's demand at minimum
     /// parallelism, so that scaling one process changes no other partition. 0 in a set.
@@ -285,7 +285,7 @@ pub struct Partition {
     /// The target worker, while the partition is being moved. In the state `Assigned`, the target is
     /// warming up.
     pub target: Option<Name>,
-    /// The labels that its worker must have: all that its processes require.
+    /// The labels that its worker must have: all that its processes require, or those of its shard.
     pub requires: BTreeMap<String, String>,
     /// The anti-affinity groups of its processes. No other partition of the network with one of them
     /// is on the same worker.

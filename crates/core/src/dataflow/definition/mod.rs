@@ -41,7 +41,7 @@ extensible! {
     pub struct NetworkOptions {
         /// Target load for autoscaling, in parts per million. None: the cluster's setting.
         1 => scale_target_ppm: Option<u32>, since WITH_DEFINITIONS;
-        /// Whether a partition runs only while its pool grants what it needs.
+        /// Whether a partition runs only while its pool grants what it needs. From feature level 13, every partition does.
         2 => wait_for_grant: bool, since WITH_DEFINITIONS;
         /// Options by process.
         3 => processes: BTreeMap<Name, ProcessOptions>, since WITH_DEFINITIONS;

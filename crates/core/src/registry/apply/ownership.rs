@@ -39,7 +39,7 @@ use crate::{
         },
         clearance::Clearance,
         holding::records_of_grant,
-        needs::{PartitionNeeds, limit_on},
+        needs::{PartitionNeeds, limit_on, never_fits},
         sums::Sums,
     },
     base::{
@@ -607,6 +607,11 @@ fn why_unsuitable(
             return stranger();
         }
         return Some(format!("is not {label}={value}"));
+    }
+    if partition.processes.is_empty()
+        && let Some(resource) = never_fits(partition, worker)
+    {
+        return Some(format!("has too little {resource} for it"));
     }
     if let Some(component) = lacked_component(draft, id, worker, partition) {
         return Some(format!("has no component {component}"));

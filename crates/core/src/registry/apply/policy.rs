@@ -11,7 +11,7 @@ use super::{
     worker::{self, worker},
 };
 use crate::{
-    allocations::{holding::is_outdated, needs::limit_on},
+    allocations::{holding::is_outdated, needs::never_fits},
     base::{
         id::SessionId,
         key::{Key, PartitionId},
@@ -252,12 +252,10 @@ fn pin_alone(draft: &mut Draft<'_>, id: &PartitionId, name: &Name) -> Result<Rep
         return refuse(format!("cannot be reserved while {other} is pinned to it"));
     }
     let target = worker(draft, name).ok_or_else(|| worker::unknown(name))?;
-    for (resource, amount) in partition.demand.iter() {
-        if limit_on(&partition, &target, resource).is_some_and(|most| amount > most) {
-            return refuse(format!(
-                "has too little {resource} for {id}, even without other partitions"
-            ));
-        }
+    if let Some(resource) = never_fits(&partition, &target) {
+        return refuse(format!(
+            "has too little {resource} for {id}, even without other partitions"
+        ));
     }
 
     let is_owner = partition.owner.as_ref().is_some_and(|owner| owner.worker == *name);

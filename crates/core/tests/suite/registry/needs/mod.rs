@@ -188,6 +188,8 @@ fn a_need_outside_the_pool_fits_only_a_worker_that_has_enough_of_it() {
     assert_eq!(world.attempt(&assign("0", &plain)), NOTHING);
     let lack = Room::of(&world.state).lack(&id("0"), &plain.worker);
     assert_eq!(lack, Some(Lack::Resource(name("gpu"))));
+    let refusal = world.attempt(&pin("0", &plain)).unwrap_err();
+    assert_eq!(refusal.message, "worker s.plain has too little gpu for it");
 
     let grant = |text| quorate_core::Grant { partition: id(text), owner: a.clone() };
     let all = Command::AssignPartitions { grants: ["0", "1", "2"].map(grant).into() };

@@ -25,13 +25,13 @@ const GPUS: [&str; 3] = ["0", "1", "2"];
 #[derive(Debug, Clone, Copy)]
 struct Step {
     kind: u8,
-    partition: usize,
+    partition: u8,
     worker: usize,
     amount: u8,
 }
 
 fn step() -> impl Strategy<Value = Step> {
-    let parts = (0..28_u8, 0..6_usize, 0..3_usize, 0..3_u8);
+    let parts = (0..28_u8, 0..6_u8, 0..3_usize, 0..3_u8);
     parts.prop_map(|(kind, partition, worker, amount)| Step { kind, partition, worker, amount })
 }
 
@@ -62,8 +62,8 @@ impl Walk {
 
     /// Takes the steps that consist of several commands itself.
     fn command(&mut self, Step { kind, partition, worker, amount }: Step) -> Option<Command> {
-        let shard = SHARDS[partition % 3];
-        let id = if partition < 3 { id(shard) } else { networks::of(partition as u32 - 3) };
+        let shard = SHARDS[usize::from(partition % 3)];
+        let id = if partition < 3 { id(shard) } else { networks::of(u32::from(partition) - 3) };
         let owner = self.workers[worker].clone();
         let world = &mut self.world;
         let found = world.state.partition(&id).cloned();
