@@ -126,6 +126,12 @@ fn lease_summary(status: &quorate_core::AllocationStatus) -> String {
     parts.into_iter().flatten().collect::<Vec<_>>().join(" ").trim_end().to_owned()
 }
 
+fn holding_summary(holding: &quorate_core::Holding) -> String {
+    let outdated = if holding.is_outdated { "outdated" } else { "" };
+    let revoked = if holding.revoked_until_ms.is_some() { "revoked" } else { "" };
+    super::views::words(&[&super::pools::units(&holding.units()), outdated, revoked])
+}
+
 /// Summarizes a record's content in a few words.
 fn summary(key: &Key, record: &Versioned<Record>) -> String {
     match TypedRecord::new(key, &record.value) {
@@ -153,6 +159,10 @@ fn summary(key: &Key, record: &Versioned<Record>) -> String {
         }
         TypedRecord::AllocationStatus(_, status) => lease_summary(status),
         TypedRecord::PoolUnits(_, pool) => super::pools::units(&pool.units),
+        TypedRecord::PartitionNeeds(_, own) => {
+            super::shards::needs(&own.needs, &own.requires).unwrap_or_default()
+        }
+        TypedRecord::Holding(_, holding) => holding_summary(holding),
         TypedRecord::Replicas(_, it) => super::status::copies(it),
         TypedRecord::Route(_, it) => super::views::route(it),
         TypedRecord::Grant(_, it) => super::views::grant(it),
@@ -172,7 +182,8 @@ fn summary(key: &Key, record: &Versioned<Record>) -> String {
             text::short_cell(text.trim().as_bytes())
         }
         TypedRecord::Alert(_, alert) => format!("{}: {}", alert.severity, alert.message),
-        TypedRecord::Window(..)
+        TypedRecord::Edge(..)
+        | TypedRecord::Window(..)
         | TypedRecord::Reply(..)
         | TypedRecord::Deletions(..)
         | TypedRecord::Expiry(..)

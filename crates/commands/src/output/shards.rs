@@ -1,6 +1,6 @@
 //! Rows of shard sets and of their shards. Their JSON has the fields of the HTTP API.
 
-use std::{collections::BTreeMap, fmt::Display};
+use std::collections::BTreeMap;
 
 use quorate_client::registry::shard_sets::{ChangedShards, ShardSetSummary};
 use quorate_core::{Key, Name, PartitionNeeds, Record, Revision, streams::view::Route};
@@ -27,7 +27,7 @@ pub(crate) struct SetRow {
     initial_count: u32,
     named: bool,
     options: Options,
-    needs: BTreeMap<String, u64>,
+    needs: BTreeMap<Name, u64>,
     requires: BTreeMap<String, String>,
     pool: Option<Name>,
     tenant: Option<Name>,
@@ -90,10 +90,10 @@ impl From<&ShardSetSummary> for SetRow {
                 release_deadline_ms: set.options.release_deadline_ms,
                 standbys: set.options.standbys,
             },
-            needs: set.needs.iter().map(|(name, amount)| (name.to_string(), amount)).collect(),
-            requires: set.requires.clone(),
-            pool: set.pool.clone(),
-            tenant: set.tenant.clone(),
+            needs: set.options.needs.clone(),
+            requires: set.options.requires.clone(),
+            pool: set.options.pool.clone(),
+            tenant: set.options.tenant.clone(),
             sends_to: set.sends_to.clone(),
             workers: set.workers,
             serving: set.serving,
@@ -280,8 +280,8 @@ impl Row for ShardRow {
 }
 
 /// Such as `needs gpu=1 requires disk=ssd`. `None` if both are empty.
-fn needs(
-    amounts: &BTreeMap<impl Display, u64>,
+pub(super) fn needs(
+    amounts: &BTreeMap<Name, u64>,
     labels: &BTreeMap<String, String>,
 ) -> Option<String> {
     let parts = [("needs", pairs(amounts)), ("requires", pairs(labels))].into_iter();

@@ -427,7 +427,10 @@ impl Totals {
                 let state = state.map_or("pending", ConnectionState::as_str);
                 gauge_sample(&[("network", name), ("state", state)], float(count))
             };
-            [None].into_iter().chain(ConnectionState::ALL.map(Some)).map(sample).collect()
+            // Only the connections of sets can be unknown.
+            let states =
+                ConnectionState::ALL.into_iter().filter(|it| *it != ConnectionState::Unknown);
+            [None].into_iter().chain(states.map(Some)).map(sample).collect()
         });
         [
             gauges("quorate_partitions", "Partitions by network and state.", partitions),

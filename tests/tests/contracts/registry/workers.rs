@@ -31,7 +31,7 @@ fn registration(worker: &str, session: Option<SessionId>) -> v1::RegisterWorkerR
             amounts: BTreeMap::from([("cpu_millis".to_owned(), 4_000)]),
         }),
         labels: BTreeMap::from([("zone".to_owned(), "a".to_owned())]),
-        context: None,
+        ..Default::default()
     }
 }
 

@@ -23,7 +23,10 @@ impl Workers<'_> {
                     let load = if shard["partition"] == "in/hot" { 900 } else { 50 };
                     json!({"partition": shard["partition"], "load": load})
                 };
-                let released = |shard: &Value| json!({"partition": shard["partition"], "token": shard["token"], "type": "released"});
+                let released = |shard: &Value| {
+                    json!({"partition": shard["partition"], "token": shard["token"],
+                    "release_id": shard["release_id"], "type": "released"})
+                };
                 request["loads"] = shards.iter().map(load).collect();
                 request["reports"] =
                     shards.iter().filter(|shard| shard["release"] == true).map(released).collect();
@@ -40,7 +43,7 @@ fn run(cluster: &Cluster, line: &str) -> Ran {
 
 fn worker(name: &str, host: &str) -> Value {
     json!({
-        "set": "in", "name": name, "address": format!("{name}:1"), "wait_ms": 1,
+        "set": "in", "name": name, "address": format!("{name}:1"),
         "labels": {"host": host}, "resources": {"gpu": ["0"]},
     })
 }

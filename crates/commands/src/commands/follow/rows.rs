@@ -7,11 +7,11 @@ use quorate_client::{
     Client, Error, FoundWorker, NetworkNumbers, internal::view_filter, sessions::FoundSession,
 };
 use quorate_core::{
-    AllocationId, Connection, ConnectionId, ConnectionState, Filter, Key, KeyRange, Kind, Name,
-    Network, Partition, PartitionId, Pool, Record, RecordValue, SessionId, Worker,
+    AllocationId, Connection, ConnectionState, Filter, Key, KeyRange, Kind, Name, Network,
+    Partition, PartitionId, Pool, Record, RecordValue, SessionId, Worker,
     cluster::setting::{SETTINGS, definition},
     internal::shard_set::former,
-    streams::view::{Grant, Path, Route},
+    streams::view::{Grant, Path, PathId, Route},
 };
 use quorate_json::values::{PoolRow, PoolUse, WorkerRow};
 
@@ -90,7 +90,7 @@ pub(in crate::commands) struct Connections {
 }
 
 impl RecordList for Connections {
-    type Id = ConnectionId;
+    type Id = PathId;
     type Row = PathRow;
 
     fn filter(&self) -> Filter {
@@ -98,16 +98,14 @@ impl RecordList for Connections {
         Filter { network: self.network.clone(), partition: self.partition.clone(), ..all }
     }
 
-    fn change(&mut self, key: &Key, _: Option<&Record>, _: Option<&Record>) -> Vec<ConnectionId> {
-        key.as_connection().or_else(|| key.id::<Path>()).into_iter().collect()
+    fn change(&mut self, key: &Key, _: Option<&Record>, _: Option<&Record>) -> Vec<PathId> {
+        key.as_connection().map(PathId::from).or_else(|| key.id::<Path>()).into_iter().collect()
     }
 
-    fn row(&self, id: &ConnectionId, records: &Records) -> Option<PathRow> {
+    fn row(&self, id: &PathId, records: &Records) -> Option<PathRow> {
         let is_wanted = |path: &&Path| self.states.is_empty() || self.states.contains(&path.state);
-        Some(PathRow::new(
-            value::<Connection>(records, id)?,
-            value::<Path>(records, id).filter(is_wanted)?,
-        ))
+        let stored = id.connection().and_then(|id| value::<Connection>(records, &id));
+        Some(PathRow::new(stored, value::<Path>(records, id).filter(is_wanted)?))
     }
 }
 
