@@ -74,6 +74,7 @@ use crate::output::Format;
 
 /// The value of `--label` if none is given.
 pub(crate) const DEFAULT_LABEL: &str = "quorate";
+const LABEL_VARIABLE: &str = "QUORATE_LABEL";
 
 /// The client addresses of the local cluster that `quorate dev` starts by default.
 const DEFAULT_ENDPOINTS: &str = "127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103";
@@ -86,6 +87,13 @@ pub(crate) fn parse() -> Cli {
     // A certificate on the command line overrides a token from the environment.
     if is_option("cert") && !is_option("token_file") {
         cli.global.secured.token_file = None;
+    }
+    // Where `--label` selects workers, it does not say who makes the change.
+    if let Command::Worker(WorkerCommand::Drain { workers, .. } | WorkerCommand::Undrain(workers)) =
+        &cli.command
+        && workers.name.is_none()
+    {
+        cli.global.label = std::env::var(LABEL_VARIABLE).unwrap_or_else(|_| DEFAULT_LABEL.into());
     }
     cli
 }
@@ -153,7 +161,7 @@ pub(crate) struct Global {
     #[arg(
         long,
         global = true,
-        env = "QUORATE_LABEL",
+        env = LABEL_VARIABLE,
         default_value = DEFAULT_LABEL,
         value_name = "TEXT",
         hide_env_values = true
@@ -422,7 +430,9 @@ mod tests {
             "quorate shards add ingest",
             "quorate shards add ingest -draft",
             "quorate shards sync ingest",
-            "quorate shards set carts",
+            "quorate shards set carts --pool p --no-pool",
+            "quorate shards connect carts",
+            "quorate shards connect carts totals/",
             "quorate serve",
             "quorate member add",
             "quorate member add 0 --peer a:1 --client a:2",

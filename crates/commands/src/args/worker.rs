@@ -77,20 +77,24 @@ pub(crate) enum WorkerCommand {
 
 /// One worker, or all that have some labels.
 #[derive(Debug, Args)]
-#[group(required = true, multiple = false)]
 pub(crate) struct WorkerSelector {
     /// Name of the worker
-    #[arg(value_name = "NAME", value_parser = values::name)]
+    #[arg(value_name = "NAME", value_parser = values::name, required_unless_present = "label")]
     pub(crate) name: Option<Name>,
-    /// Select all running workers that have all of these labels, such as host=m7
-    #[arg(long, value_name = "NAME=VALUE,...", value_delimiter = ',', value_parser = values::label)]
-    label: Vec<(String, String)>,
+    /// In place of NAME: all running workers that have these labels, such as host=m7. With NAME: who
+    /// makes the change, as in other commands
+    // It replaces the global option, whose id and type it must therefore have.
+    #[arg(long, value_name = "NAME=VALUE,...")]
+    label: Vec<String>,
 }
 
 impl WorkerSelector {
-    /// Returns the labels, which are empty if a name is given.
+    /// Returns the labels that select the workers if no name is given.
     pub(crate) fn labels(&self) -> Result<BTreeMap<String, String>, Failure> {
-        values::distinct("--label", &self.label)
+        let pairs = self.label.iter().flat_map(|list| list.split(',')).map(values::label);
+        let pairs: Result<Vec<_>, _> = pairs.collect();
+        let pairs = pairs.map_err(|rule| Failure::usage(format!("--label: {rule}")))?;
+        values::distinct("--label", &pairs)
     }
 }
 

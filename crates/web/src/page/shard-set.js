@@ -28,8 +28,8 @@ export async function readSet(name, signal) {
 export function shardSet(name, place, signal, access) {
   const details = el("div", { id: "facts" });
   const partitions = el("div");
-  const holds = firstPage(holdTable(), { path: "ownership/holds", field: "holds", command: "partition holds" }, name);
-  const paths = firstPage(pathTable(), { path: "connection/list-paths", field: "paths", command: "connection list" }, name);
+  const holds = firstPage(holdTable(), { path: "ownership/holds", field: "holds", command: "quorate partition holds" }, name);
+  const paths = firstPage(pathTable(), { path: "connection/list-paths", field: "paths", command: "quorate connection list" }, name);
   place.append(details, partitions, holds.element, paths.element);
 
   const refresh = async () => {
@@ -55,7 +55,7 @@ const describe = (set) => facts({
  */
 function firstPage(table, { path, field, command }, network) {
   const more = el("p", { class: "soft", hidden: true },
-    `These are the first ${number(FIRST)}. `, el("code", {}, `quorate ${command} --network ${network}`), " lists all.");
+    `These are the first ${number(FIRST)}. `, el("code", {}, `${command} --network ${network}`), " lists all.");
   const refresh = async (/** @type {AbortSignal} */ signal) => {
     const page = await call(path, { network, page_size: FIRST }, signal).catch(orIfMissing({}));
     table.update(page[field] ?? []);

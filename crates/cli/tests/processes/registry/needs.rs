@@ -83,7 +83,7 @@ fn needs_and_connections_are_declared_changed_and_shown() {
     assert_eq!(text("shards connect in totals"), "in already sends to totals\n");
     text("shards connect in/a totals/1");
     run(&cluster, "shards connect in absent").fails(3, &["absent"]);
-    let shown = text("shards get in");
+    let shown = text("shards get in --wide");
     for part in [
         "pool=licences needs licence=1\nsends to: totals\n",
         "gpu=[0],licence=[l1]",
@@ -129,11 +129,15 @@ fn a_noisy_shard_gets_its_own_worker_and_a_machine_is_drained_by_label() {
     assert_eq!(&cluster.json(&["partition", "explain", "in/hot"])[0]["load_ppm"], load);
 
     run(&cluster, "worker drain --label host=m9").fails(3, &["host=m9"]);
-    run(&cluster, "worker drain in.w1 --label host=m7").fails(2, &["--label"]);
+    run(&cluster, "worker drain --label m7").fails(2, &["NAME=VALUE"]);
     let drained = cluster.json(&["worker", "drain", "--label", "host=m7"]);
     assert_eq!(drained[0]["workers"], json!(["in.w1", "in.w2"]));
     workers.until("the machine is empty", || counts() == [0, 0, 3]);
 
+    assert_eq!(
+        cluster.json(&["worker", "undrain", "in.w3", "--label", "deploy"])[0]["name"],
+        "in.w3"
+    );
     assert!(text("worker undrain --label host=m7").starts_with("workers in.w1, in.w2 back in"));
     text("partition pin in/hot --to in.w3 --alone");
     workers.until("the noisy shard is alone", || counts()[2] == 1);

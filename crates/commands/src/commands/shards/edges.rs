@@ -28,7 +28,7 @@ pub(super) async fn disconnect(context: &Context, ends: &ShardEnds) -> Result<()
         return context.output.one(&format!("removed the connection from {from} to {to}"), &row);
     }
     note(
-        "warning: only a connection with exactly these ends is removed; `quorate shards show` lists them",
+        "warning: only a connection with exactly these ends is removed; `quorate shards show SET` lists them",
     );
     context.output.one(&format!("no connection from {from} to {to} was declared"), &row)
 }
