@@ -173,7 +173,7 @@ impl Encoder {
         Ok(())
     }
 
-    /// Encodes each member as an entry of the map `units` if it is a list, and otherwise of `amounts`.
+    /// Encodes each member as an entry of the map `units` if it is a list, or of `amounts` if it is a number.
     fn amounts_or_names<'de, A: MapAccess<'de>>(
         &mut self,
         amounts: &FieldDescriptor,
@@ -181,7 +181,15 @@ impl Encoder {
         mut object: A,
     ) -> Result<(), A::Error> {
         while let Some((key, text)) = object.next_entry::<String, Box<RawValue>>()? {
-            let map = if text.get().starts_with('[') { units } else { amounts };
+            let map = match text.get().chars().next() {
+                Some('[') => units,
+                Some('0'..='9') => amounts,
+                _ => {
+                    let error = self.abort(type_error("a whole number, or a list of names"));
+                    self.within(&key);
+                    return Err(error);
+                }
+            };
             let mut json = serde_json::Deserializer::from_str(text.get());
             self.entry(map, &key, |value| value.deserialize(&mut json))
                 .map_err(<A::Error as de::Error>::custom)?;

@@ -121,6 +121,7 @@ pub(super) fn allocation_message(id: &AllocationId, allocation: &Allocation) -> 
         _ => None,
     };
     let grant = allocation.grant();
+    let session = grant.map(|grant| grant.session).filter(|id| *id != AllocationGrant::NO_SESSION);
     v1::Allocation {
         pool: id.pool.to_string(),
         number: id.number,
@@ -131,7 +132,7 @@ pub(super) fn allocation_message(id: &AllocationId, allocation: &Allocation) -> 
         waiting_since_ms: allocation.waiting_since_ms,
         state: allocation.state.number(),
         epoch: grant.map(|grant| grant.epoch.into()),
-        grant_session: allocation.session().map(Into::into),
+        grant_session: session.map(Into::into),
         granted_at_ms: grant.map(|grant| grant.at_ms).unwrap_or_default(),
         revocation,
         required: allocation.required,

@@ -127,8 +127,8 @@ async fn loads_and_peers_are_stored_or_skipped_with_a_reason_and_repeating_them_
     sender.own(1).await;
     let peer = |token: &Value, seen: &str, value: Value| json!([{ "partition": "totals/0", "token": token, seen: value }]);
     let path = async || {
-        must(&channel, "connection/list-paths", json!({ "network": "carts" })).await["paths"][0]
-            .take()
+        let paths = must(&channel, "connection/list-paths", json!({ "network": "carts" })).await;
+        paths["paths"][0].clone()
     };
 
     sender.request["peers"] = peer(&token, "up", json!(true));

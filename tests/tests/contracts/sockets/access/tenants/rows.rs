@@ -275,7 +275,7 @@ fn of_shard_sets() -> Vec<Row> {
         Operators "partition/connect-shards" { "from": "shop-set", "to": set }
         Owner "partition/disconnect-shards" { "from": "payroll-named/a", "to": set }
         Owner "ownership/pin" { "partitions": ["payroll-named/a"], "alone": true }
-        Operators "partition/create-shard-set" { "name": "shop-set", "count": 1, "pool": "payroll", "needs": { "gpu": 1 } }
+        Operators "partition/create-shard-set" { "name": "shop-pooled", "count": 1, "pool": "payroll", "needs": { "gpu": 1 } }
         Owner "partition/remove-shards" { "name": "payroll-named", "names": ["a"] }
         Owner "partition/delete-shard-set" { "name": set }
     }
