@@ -25,7 +25,7 @@ pub(crate) enum ConnectionCommand {
     #[command(after_help = RETRY_EXAMPLES)]
     Retry {
         /// The connection, such as 'net/0->net/1'
-        #[arg(value_name = "ID", value_parser = values::connection)]
+        #[arg(value_name = "ID", value_parser = of_network)]
         id: ConnectionId,
     },
     /// Report a connection of a network as up or broken, on behalf of the worker at one end
@@ -95,7 +95,7 @@ impl From<State> for Option<ConnectionState> {
 )]
 pub(crate) struct ConnectionReport {
     /// The connection, such as 'net/0->net/1'
-    #[arg(value_name = "ID", value_parser = values::connection)]
+    #[arg(value_name = "ID", value_parser = of_network)]
     pub(crate) id: ConnectionId,
     /// Report that it carries messages
     #[arg(long, required_unless_present = "broken")]
@@ -112,6 +112,16 @@ pub(crate) struct ConnectionReport {
     /// Epoch of the receiving partition [default: its current epoch]
     #[arg(long, value_name = "EPOCH", value_parser = values::epoch)]
     pub(crate) to_epoch: Option<Epoch>,
+}
+
+fn of_network(text: &str) -> Result<ConnectionId, String> {
+    if ConnectionId::parse(text).is_none() && PathId::parse(text).is_some() {
+        return Err(
+            "this is only for networks; the workers of shard sets retry and report themselves"
+                .into(),
+        );
+    }
+    values::connection(text)
 }
 
 fn path(text: &str) -> Result<PathId, String> {

@@ -91,7 +91,12 @@ impl Row for PathRow {
     const SPARE: &'static [&'static str] = ConnectionRow::SPARE;
 
     fn cells(&self) -> Vec<String> {
-        self.row.cells()
+        let mut cells = self.row.cells();
+        if self.is_of_sets() {
+            // Only a network knows its processes and their traffic.
+            cells[2..].fill("-".to_owned());
+        }
+        cells
     }
 }
 

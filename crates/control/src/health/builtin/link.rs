@@ -4,7 +4,10 @@ use std::{cmp::Reverse, collections::BTreeMap};
 
 use quorate_core::{
     Link, LinkId, LinkState, Name, Severity, State,
-    internal::link::{DEAD_MS, outgoing, troubled, unknown},
+    internal::{
+        link::{DEAD_MS, outgoing, troubled, unknown},
+        shard_set::set_of,
+    },
 };
 use quorate_plan::internal::is_outage;
 
@@ -21,15 +24,20 @@ type Found<'a> = (LinkId, &'a Link);
 pub(super) fn failing(context: &HealthContext) -> Findings {
     let (state, now_ms) = (context.state(), context.now_ms().max(context.state().time_ms()));
     // Links that have only just broken count too, so that a finding has its final subject from the start.
-    let unsteady = troubled(state).filter(|(id, it)| !id.is_local() && it.is_unsteady(now_ms));
+    let is_open =
+        |found: &Found<'_>| found.1.is_unsteady(now_ms) || is_abandoned(state, found, now_ms);
+    let is_failing =
+        |found: &Found<'_>| found.1.is_failing(now_ms) || is_abandoned(state, found, now_ms);
+    let unsteady = troubled(state).filter(|found| !found.0.is_local() && is_open(found));
     let mut groups = by_culprit(unsteady.collect());
-    groups.retain(|(_, links)| links.iter().any(|(_, it)| it.is_failing(now_ms)));
-    let counts = |it: &Link| it.is_failing(now_ms) || it.state() == LinkState::Broken;
-    groups.iter_mut().for_each(|(_, links)| links.retain(|(_, it)| counts(it)));
+    groups.retain(|(_, links)| links.iter().any(is_failing));
+    let counts = |found: &Found<'_>| is_failing(found) || found.1.state() == LinkState::Broken;
+    groups.iter_mut().for_each(|(_, links)| links.retain(counts));
     let example = |links: &[Found<'_>]| {
-        let worst =
-            links.iter().max_by_key(|(id, it)| (it.is_failing(now_ms), it.state(), Reverse(id)));
-        worst.map(|it| describe(it, now_ms)).unwrap_or_default()
+        let worst = links
+            .iter()
+            .max_by_key(|found| (is_failing(found), found.1.state(), Reverse(&found.0)));
+        worst.map(|found| describe(state, found, now_ms)).unwrap_or_default()
     };
     let is_outage = groups.len() > 1 && is_outage(state);
     if is_outage || groups.len() > FINDINGS_MAX {
@@ -57,6 +65,15 @@ pub(super) fn failing(context: &HealthContext) -> Findings {
     findings.collect()
 }
 
+/// Returns whether a link of sets was still down when its last connection left, and is avoided since. Nobody observes it then, so
+/// without an alert a worker would stand idle unnoticed.
+fn is_abandoned(state: &State, (id, link): &Found<'_>, now_ms: u64) -> bool {
+    link.state() == LinkState::Unknown
+        && link.dead_ms == Some(link.since_ms)
+        && link.distrust(now_ms).is_some()
+        && state.worker(&id.from).is_some_and(|worker| set_of(worker).is_some())
+}
+
 /// Groups links by the worker that has most of those that remain, preferring receivers.
 fn by_culprit(mut links: Vec<Found<'_>>) -> Vec<(Name, Vec<Found<'_>>)> {
     let mut groups = Vec::new();
@@ -80,9 +97,14 @@ fn by_culprit(mut links: Vec<Found<'_>>) -> Vec<(Name, Vec<Found<'_>>)> {
     groups
 }
 
-fn describe((id, link): &Found<'_>, now_ms: u64) -> String {
+fn describe(state: &State, found: &Found<'_>, now_ms: u64) -> String {
+    let (id, link) = found;
     let address = &link.to.address;
     match link.error() {
+        _ if is_abandoned(state, found, now_ms) => format!(
+            "link {id} ({address}) was down when its last connection left it; it is tried again an hour later, or when one of \
+             its workers restarts"
+        ),
         // Without the error, the message is the same while the link is up for a moment.
         _ if link.is_flapping(now_ms) => {
             format!("link {id} ({address}) keeps breaking: {} times", link.breaks)

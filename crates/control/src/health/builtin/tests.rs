@@ -4,12 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures::FutureExt as _;
 use quorate_core::{
-    AlertContent, ApplyNetwork, Command, Grant, Holder, Level, Load, LoadId, LogIndex, MemberId,
-    NetworkSpec, Operation, Owner, PartitionId, PartitionPolicy, Process, ProcessEdge, Record,
-    RegisterWorker, Reply, RequestAllocation, Resources, Revision, SessionId, SetCommand, Severity,
-    ShardSetOptions, Stamp, State, StateHash, Term, Transaction, apply,
+    AlertContent, ApplyNetwork, Command, EdgeEnd, EdgeId, Grant, Holder, Level, Load, LoadId,
+    LogIndex, MemberId, NetworkSpec, Operation, Owner, PartitionId, PartitionPolicy, PeerReport,
+    Process, ProcessEdge, Record, RegisterWorker, Reply, RequestAllocation, Resources, Revision,
+    SessionId, SetCommand, Severity, ShardSetOptions, Stamp, State, StateHash, Term, Transaction,
+    apply,
     fixtures::{accept, create_named_set, empty_state, name, partition as id, register_member},
     internal::{
+        link::{LinkCommand, broken},
         policy::PolicyCommand,
         replicas::{ReplicaStep, standbys_of},
         status::{Abilities, Report},
@@ -21,8 +23,8 @@ use quorate_replica::members::{MemberInfo, Standing};
 use quorate_storage::Mark;
 
 use super::{
-    age::Ages, connection, machine, moves, ownership, partition, pipeline, pool, replica, standby,
-    status, worker,
+    age::Ages, connection, link, machine, moves, ownership, partition, pipeline, pool, replica,
+    standby, status, worker,
 };
 use crate::health::check::{Findings, HealthCheck as _, HealthContext};
 
@@ -519,4 +521,35 @@ fn checks_find_a_missing_standby_and_read_no_healthy_partition_of_a_set() {
         visited() - before
     };
     assert_eq!(cost(1_000), cost(10));
+}
+
+#[test]
+fn a_dead_link_of_sets_is_reported_until_it_is_tried_again_and_a_silent_sender_never() {
+    let mut state = empty_state();
+    accept(&mut state, &Command::RaiseLevel { to: Level::NEWEST });
+    let [sender, _] = ["a", "b"].map(|set| {
+        create_named_set(&mut state, set, 1);
+        let owner = register_member(&mut state, set, "w", None);
+        let grants = vec![Grant { partition: id(&format!("{set}/t0")), owner: owner.clone() }];
+        accept(&mut state, &Command::AssignPartitions { grants });
+        owner
+    });
+    let edge = EdgeId::new(EdgeEnd::Set(name("a")), EdgeEnd::Set(name("b")));
+    accept(&mut state, &Command::Link(LinkCommand::Connect(edge)));
+    let start_ms = state.time_ms();
+    assert!(link::unreported(&seen(&state, start_ms + 60_000)).is_empty());
+
+    let epoch = state.partition(&id("b/t0")).unwrap().epoch.unwrap();
+    let reports = vec![PeerReport::new(id("b/t0"), epoch.token(), broken("refused"))];
+    accept(&mut state, &Command::Link(LinkCommand::ReportPeers(sender.session, reports)));
+    let message = |state: &State, after_ms: u64| {
+        let findings = link::failing(&seen(state, start_ms + after_ms));
+        findings.get("b.w").map(|finding| finding.message.clone())
+    };
+    assert_eq!(message(&state, 14_000), None);
+    assert!(message(&state, 16_000).unwrap().ends_with("is down: refused"));
+
+    run(&mut state, start_ms + 20_000, &Command::ReleasePartition { id: id("b/t0"), epoch });
+    assert!(message(&state, 3_600_000).unwrap().contains("when its last connection left it"));
+    assert_eq!(message(&state, 3_620_000), None);
 }
