@@ -1,12 +1,12 @@
-//! Arbitrary pools, allocations and leases.
+//! Arbitrary pools, allocations and leases, and what shards need and hold.
 
 use std::sync::Arc;
 
 use proptest::{collection::vec, option, prelude::*, sample::select};
 use quorate_core::{
     Allocation, AllocationGrant, AllocationId, AllocationState, AllocationStatus, Epoch, Holder,
-    Key, PartitionId, Pool, PoolPolicy, PoolUnits, Preemption, Record, RestoreEpoch,
-    RevocationCause, Tenant,
+    Holding, Key, PartitionId, PartitionNeeds, Pool, PoolPolicy, PoolUnits, Preemption, Record,
+    RestoreEpoch, RevocationCause, Set, Tenant,
 };
 
 use super::{name, resources, revision, session};
@@ -72,7 +72,33 @@ pub(super) fn allocation() -> impl Strategy<Value = Allocation> {
 pub(super) fn lease_record() -> impl Strategy<Value = (Key, Record)> {
     let units = || proptest::collection::btree_map(name(), vec(".{0,6}", 0..3), 0..3);
     let cause = option::of(select(RevocationCause::ALL.to_vec()));
+    let partition = || (name(), any::<u32>()).prop_map(|(set, index)| PartitionId::new(set, index));
+    let labels = || proptest::collection::btree_map(".{0,6}", ".{0,6}", 0..3);
+    let amounts = proptest::collection::btree_map(name(), 0..3_u64, 0..3);
+    let holding = (option::of(name()), units(), units(), any::<bool>(), any::<Option<u64>>());
+    let defaults = (resources(), labels(), option::of(name()), option::of(name()));
     prop_oneof![
+        (name(), defaults).prop_map(|(id, fields)| {
+            let mut set = Set::default();
+            (set.needs, set.requires, set.pool, set.tenant) = fields;
+            (Key::set(&id), Record::Set(Arc::new(set)))
+        }),
+        (partition(), (amounts, labels())).prop_map(|(id, fields)| {
+            let mut own = PartitionNeeds::default();
+            (own.needs, own.requires) = fields;
+            (Key::of::<PartitionNeeds>(&id), Record::PartitionNeeds(Arc::new(own)))
+        }),
+        (partition(), holding).prop_map(|(id, fields)| {
+            let mut held = Holding::default();
+            (
+                held.worker,
+                held.pool_units,
+                held.worker_units,
+                held.is_outdated,
+                held.revoked_until_ms,
+            ) = fields;
+            (Key::of::<Holding>(&id), Record::Holding(Arc::new(held)))
+        }),
         (allocation_id(), (resources(), units(), cause)).prop_map(|(id, fields)| {
             let mut status = AllocationStatus::default();
             (status.leased, status.units, status.cause) = fields;
