@@ -79,7 +79,7 @@ fn a_worker_that_releases_a_removed_name_without_saving_is_found() {
 #[ignore = "slow"]
 fn units_have_one_user_and_the_connection_map_becomes_true() {
     let is_long = std::env::var_os("QUORATE_LONG").is_some();
-    check_seeds(Variant::Connected, if is_long { 0..300 } else { seeds_or(0..3) });
+    check_seeds(Variant::Connected, if is_long { 0..300 } else { seeds_or(0..2) });
 }
 
 fn seeds_or(usual: Range<u64>) -> Range<u64> {

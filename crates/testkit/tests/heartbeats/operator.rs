@@ -36,6 +36,8 @@ pub(crate) struct Operator {
     pub(crate) copies: Vec<Arc<Copy>>,
     pub(crate) jobs: Vec<Job>,
     requests: Vec<JoinHandle<()>>,
+    /// Whether an expectation has failed. Later ones would only wait as long for its consequences.
+    pub(crate) has_given_up: bool,
 }
 
 /// Runs a seed with a hashed set.
@@ -67,6 +69,7 @@ impl Operator {
             copies: Vec::new(),
             jobs: Vec::new(),
             requests: Vec::new(),
+            has_given_up: false,
         }
     }
 
@@ -254,8 +257,9 @@ impl Operator {
 
     pub(crate) async fn expect(&mut self, what: &'static str, holds: impl Fn(&Self) -> bool) {
         let give_up = Instant::now() + WAIT_MAX;
-        while !holds(self) {
+        while !self.has_given_up && !holds(self) {
             if Instant::now() > give_up {
+                self.has_given_up = true;
                 return self.world.violation(what, &format!("not so; in use: {:?}", self.uses()));
             }
             self.watch(CHECK_INTERVAL).await;

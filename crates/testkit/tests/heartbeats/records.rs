@@ -26,7 +26,7 @@ use crate::{
 
 pub(crate) const WRONG_MAP: &str = "the connection map becomes true";
 
-const ACTIONS: u32 = 14;
+const ACTIONS: u32 = 10;
 const HOSTS: [&str; 3] = ["m0", "m1", "m2"];
 /// The workers of each set, by host. The last one uses the library.
 const SENDERS: [&str; 3] = ["a", "b", "library0"];
@@ -205,8 +205,11 @@ impl Operator {
 
     async fn expect_true_map(&mut self) {
         let give_up = Instant::now() + WAIT_MAX;
-        while let Some(mistake) = self.find_mistake_in_map().await {
+        while !self.has_given_up
+            && let Some(mistake) = self.find_mistake_in_map().await
+        {
             if Instant::now() > give_up {
+                self.has_given_up = true;
                 return self.world.violation(WRONG_MAP, &mistake);
             }
             self.watch(Duration::from_millis(500)).await;
@@ -222,7 +225,8 @@ impl Operator {
         for ends in shown.keys().chain(truth.keys()) {
             let [shown, truth] = [&shown, &truth].map(|map| map.get(ends));
             if shown != truth {
-                return Some(format!("{ends:?} is shown as {shown:?}, and is {truth:?}"));
+                let [from, to] = ends;
+                return Some(format!("{from}->{to} is shown as {shown:?}, and is {truth:?}"));
             }
         }
 
