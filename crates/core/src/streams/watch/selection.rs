@@ -221,7 +221,9 @@ impl Selection {
     fn ranges(&self) -> BTreeMap<Kind, KeyRange> {
         let own =
             self.filter.ranges().filter_map(|range| match (&self.filter.worker, range.kind()) {
-                (None, _) | (_, Kind::Partition | Kind::Link | Kind::Replicas) => Some(range),
+                (None, _) | (_, Kind::Partition | Kind::Link | Kind::Replicas | Kind::Holding) => {
+                    Some(range)
+                }
                 (Some(worker), Kind::Worker) => Some(KeyRange::Single(Key::worker(worker))),
                 _ => None,
             });
