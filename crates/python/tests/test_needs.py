@@ -2,7 +2,7 @@
 
 import pytest
 from test_shards import until
-from test_worker import eventually
+from test_worker import PATIENCE_S, eventually
 
 import quorate
 
@@ -86,17 +86,15 @@ def test_a_failing_save_does_not_postpone_a_revocation(client):
             raise OSError("disk full")
 
     is_disk_full = True
-    client.create_pool("shrinking", {"licence": 2}, grace=1)
-    shards = client.shards("revoked", 2, address="a:1", pool="shrinking", needs={"licence": 1})
+    client.create_pool("contested", {"licence": 2}, tenants={"team": {}, "urgent": {"guarantee": {"licence": 1}}}, grace=1)
+    shards = client.shards("revoked", 2, address="a:1", pool="contested", tenant="team", needs={"licence": 1})
     with shards.with_state(lambda *_: [], save, periodic_saves=False) as served:
         eventually("both are served", lambda: len(served.owned()) == 2)
         tokens = {shard.number: shard.token for shard in served.owned()}
-        client.set_pool("shrinking", {"licence": 1})
-
-        loss = served.lost()
-        assert "revoked" in loss.cause and "disk full" in loss.cause
-        del tokens[loss.shards[0]]
-        eventually("it is released", lambda: client.shard_set("revoked").unowned == 1)
-        assert {shard.number: shard.token for shard in served.owned()} == tokens
-        is_disk_full = False
+        with client.acquire("contested", licence=1, tenant="urgent", wait=PATIENCE_S):
+            loss = served.lost()
+            assert "revoked" in loss.cause and "disk full" in loss.cause
+            del tokens[loss.shards[0]]
+            assert {shard.number: shard.token for shard in served.owned()} == tokens
+            is_disk_full = False
     client.delete_shard_set("revoked")

@@ -14,11 +14,6 @@ policy = { pool = "gpus" }
 processes = [{ id = "train", component = "train", needs = { cpu = 1, gpu = 1 } }]
 "#;
 
-/// Skips the events of other types.
-fn next_of(program: &Scripted, kind: &str) -> Value {
-    std::iter::repeat_with(|| program.next()).find(|event| event["type"] == kind).unwrap()
-}
-
 #[test]
 #[ignore = "slow"]
 fn a_program_gets_the_units_of_its_shard_and_reports_its_load_and_its_peer() {
@@ -63,12 +58,15 @@ fn a_program_gets_the_units_of_its_shard_and_reports_its_load_and_its_peer() {
 #[ignore = "slow"]
 fn failed_saves_do_not_postpone_a_revocation_and_the_other_shard_stays() {
     let cluster = Cluster::start();
-    operate(&cluster, "pool create licences --capacity licence=2 --grace 2s");
-    operate(&cluster, "shards create s 2 --pool licences --needs licence=1");
+    let tenants = ["--tenant=team", "--tenant=urgent guarantee=licence=1"];
+    let create = ["pool", "create", "licences", "--capacity=licence=2", "--grace=2s"];
+    cluster.run(&[&create[..], &tenants].concat()).text(0);
+    operate(&cluster, "shards create s 2 --pool licences --tenant team --needs licence=1");
     let program = Scripted::start(&cluster, &format!("s {PATIENT}"));
     let gained = [program.receives("gained"), program.receives("gained")];
 
-    operate(&cluster, "pool set licences --capacity licence=1");
+    operate(&cluster, "shards create u 1 --pool licences --tenant urgent --needs licence=1");
+    let urgent = Scripted::start(&cluster, &format!("u {PATIENT}"));
     let mut event = program.receives("leaving");
     while event["type"] == "leaving" {
         assert!(event["deadline_ms"].is_u64(), "{event}");
@@ -80,11 +78,10 @@ fn failed_saves_do_not_postpone_a_revocation_and_the_other_shard_stays() {
     let kept = gained.iter().find(|other| other["partition"] != event["partition"]).unwrap();
     program.reply("released", event);
 
-    until_blocking("only the other shard is owned", || {
-        let partitions = cluster.json(&["partition", "list"]);
-        let tokens = partitions.iter().map(|partition| &partition["token"]);
-        tokens.filter(|token| !token.is_null()).eq([&kept["token"]])
-    });
+    urgent.receives("gained");
+    let partitions = cluster.json(&["partition", "list", "--network", "s"]);
+    let tokens = partitions.iter().map(|partition| &partition["token"]);
+    assert_eq!(tokens.filter(|token| !token.is_null()).collect::<Vec<_>>(), [&kept["token"]]);
     assert!(program.sidecar.log().contains("disk full"));
 }
 
@@ -107,7 +104,7 @@ fn a_partition_of_a_network_is_gained_only_with_its_grant() {
     });
 
     operate(&cluster, "shards delete first --force");
-    let lost = next_of(&first, "lost");
+    let lost = first.receives("lost");
     let partitions = cluster.json(&["partition", "list", "--network", "n"]);
     assert_eq!(partitions[0]["token"], Value::Null);
     first.reply("released", lost);
