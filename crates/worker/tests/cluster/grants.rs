@@ -91,7 +91,7 @@ async fn a_network_starts_with_its_units_once_a_job_has_ended_and_stops_before_t
     let cluster = SimCluster::serving(1).await;
     let client = cluster.program().client();
     create_gpus(&client).await;
-    let job = || client.pool("gpus").acquire([("gpu", 1)]).tenant("jobs");
+    let job = || client.pool("gpus").acquire([("gpu", 1)]).tenant("jobs").timeout(DEADLINE);
     let first = job().await.unwrap();
     let units_of_worker = [(name("disk"), vec!["sdb".to_owned()])].into();
     let mut worker = Trainer::start(

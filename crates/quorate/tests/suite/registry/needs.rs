@@ -19,7 +19,7 @@ use quorate::{
 use quorate_core::fixtures::{name, partition};
 use quorate_testkit::{
     SimCluster, SimOptions,
-    internal::{simulated, soon, until},
+    internal::{DEADLINE, simulated, soon, until},
 };
 use tokio::time::{Instant, sleep, timeout};
 
@@ -188,7 +188,8 @@ async fn a_revoked_shard_is_released_within_the_grace_period_and_its_worker_keep
         let _request = (obstacle == EndlessRequest).then_some(request);
 
         let began = Instant::now();
-        let job = client.pool("licences").acquire([("licence", 1)]).tenant("jobs").await.unwrap();
+        let job = client.pool("licences").acquire([("licence", 1)]).tenant("jobs");
+        let job = job.timeout(DEADLINE).await.unwrap();
         assert!(!acme.is_owned() && job.units("licence") == ["l1"], "{obstacle:?}");
         assert!(began.elapsed() < grace + 2 * SECOND, "{obstacle:?}: {:?}", began.elapsed());
         sleep(TTL).await;
