@@ -45,6 +45,15 @@ fn named_shards_are_added_and_removed_as_typed() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
+fn the_ingestion_service_runs_as_typed() -> Result<()> {
+    if quorate_skip::missing_programs(&["python3"]) {
+        return Ok(());
+    }
+    story::follow("docs/guides/ingestion.md", "Run it")
+}
+
+#[test]
 fn a_network_is_placed_as_typed() -> Result<()> {
     story::follow("docs/dataflow/networks.md", "Place a network")
 }
