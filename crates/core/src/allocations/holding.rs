@@ -73,12 +73,15 @@ pub(crate) fn provides(
     worker: &Worker,
     units: &Units,
 ) -> bool {
-    let is_listed = |(resource, held): (&Name, &Vec<String>)| {
-        units.get(resource).is_some_and(|listed| held.iter().all(|unit| listed.contains(unit)))
+    let none = Units::new();
+    let held = holding_of(state, id).map_or(&none, |holding| &holding.worker_units);
+    let has_units = |(resource, _): (&Name, u64)| match (held.get(resource), units.get(resource)) {
+        (Some(held), Some(listed)) => held.iter().all(|unit| listed.contains(unit)),
+        (held, listed) => held.is_none() && listed.is_none(),
     };
     lacks(worker, shard).is_none()
         && never_fits(shard, worker).is_none()
-        && holding_of(state, id).is_none_or(|holding| holding.worker_units.iter().all(is_listed))
+        && shard.demand.iter().all(has_units)
 }
 
 /// Counts the records that an assignment binds to the owner's session: the partition and its grants.

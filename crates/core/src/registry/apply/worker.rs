@@ -85,7 +85,7 @@ pub(crate) fn register(
         blame::owe_share(draft, &name);
     }
 
-    check_units_in_use(draft.state(), &name, units)?;
+    check_units_in_use(draft.state(), command, units)?;
     draft.remember(&WorkerUnits(&name), |known| known.clone_from(units));
 
     let capacity = counting_units(capacity, units);
@@ -112,11 +112,22 @@ pub fn is_registered(state: &State, command: &RegisterWorker, units: &Units) -> 
 
 /// Checks that no resource switches between an amount and named units while partitions use it. Their owners know either all
 /// their units or none.
-fn check_units_in_use(state: &State, name: &Name, units: &Units) -> Result<(), Rejection> {
+fn check_units_in_use(
+    state: &State,
+    command: &RegisterWorker,
+    units: &Units,
+) -> Result<(), Rejection> {
+    let name = &command.name;
+    let Some(before) = state.worker(name) else { return Ok(()) };
     let none = Units::new();
     let known = units_of_worker(state, name).unwrap_or(&none);
     for resource in units.keys().chain(known.keys()) {
-        let switches = units.contains_key(resource) != known.contains_key(resource);
+        // A resource may also disappear, as when the only GPU fails.
+        let switches = match (known.contains_key(resource), units.contains_key(resource)) {
+            (true, false) => command.capacity.get(resource) > 0,
+            (false, true) => before.capacity.get(resource) > 0,
+            _ => false,
+        };
         if switches && state.worker_use(name).is_some_and(|used| used.get(resource) > 0) {
             let message = format!(
                 "the partitions of worker {name} use {resource}, so it cannot start or stop naming its units; drain or restart the worker first"

@@ -358,6 +358,8 @@ fn a_worker_that_loses_a_unit_must_release_the_shard_that_holds_it() {
 
     let counted = WorkerOptions { resources: resources([("gpu", 2)]), ..with_gpus("a", &[]) };
     assert_eq!(world.refusal(&world.registration_again(&a, &counted)), Reason::PreconditionFailed);
+    world.run(&world.registration_again(&a, &with_gpus("a", &[])));
+    assert!(is_outdated(&world.state, &id("1")), "the resource as a whole may disappear");
 }
 
 #[test]
