@@ -1,36 +1,42 @@
 //! `health`: shows the cluster's active alerts.
 //!
 //! The leader raises an alert only when a condition persists, but this command reports a stopped
-//! coordinator immediately. A member that is unreachable from here is checked with the leader
+//! coordinator, and partitions that wait for a pool or a worker, immediately. A member that is unreachable from here is checked with the leader
 //! first, since the problem may be this machine's connectivity.
 
 use std::{
+    collections::BTreeMap,
     process::ExitCode,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use anyhow::Result;
-use quorate_client::{ClientConfig, Member, MemberContact, MemberState};
+use quorate_client::{ClientConfig, Member, MemberContact, MemberState, registry::policies::Hold};
 use quorate_core::{Alert, AlertId, Name, Severity};
 use quorate_json::values::AlertRow;
 use quorate_node::internal::Redundancy;
 use tokio::time::{Instant, sleep};
 
-use super::{Context, status::Survey};
+use super::{Context, policies::if_available, status::Survey};
 use crate::probe::Probe;
 
 /// The name of the leader's health check that later raises the same alert.
 const UNHEARD: &str = "member_unheard";
+/// Likewise, for a partition without an owner.
+const UNOWNED: &str = "partition_unowned";
 /// How long the leader may take to detect that a member is unreachable.
 const NOTICED_WITHIN: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Prints the alerts, most severe first. Exits with 1 if any is critical.
 pub(super) async fn run(context: &Context) -> Result<ExitCode> {
-    let listed = context.client()?.list_alerts().await;
+    let client = context.client()?;
+    let listed = client.list_alerts().await;
     let found = listed.map_err(|error| context.explain(&error))?.value;
     let mut found: Vec<(AlertId, Alert)> =
         found.into_iter().map(|found| (found.id, found.alert.as_ref().clone())).collect();
+    let holds = if_available(context, client.list_holds(None).await)?;
+    found.extend(waits(&holds, &found));
     let survey = Survey::of(context).await.map_err(|error| context.explain(&error))?;
     let known = |id: u64| {
         found
@@ -67,6 +73,27 @@ pub(super) async fn run(context: &Context) -> Result<ExitCode> {
     }
     survey.note_tolerance(context);
     Ok(if critical { ExitCode::from(1) } else { ExitCode::SUCCESS })
+}
+
+/// Returns a warning for each set or network with partitions that wait for resources, unless an alert says so already.
+fn waits(holds: &[Hold], raised: &[(AlertId, Alert)]) -> Vec<(AlertId, Alert)> {
+    let mut waiting = BTreeMap::<&str, Vec<&Hold>>::new();
+    for hold in holds.iter().filter(|hold| ["pool", "worker"].contains(&hold.policy.as_str())) {
+        waiting.entry(hold.partition.network.as_str()).or_default().push(hold);
+    }
+    for (id, _) in raised.iter().filter(|(id, _)| id.check.as_str() == UNOWNED) {
+        waiting.remove(id.subject.split_once('/').map_or(id.subject.as_str(), |(set, _)| set));
+    }
+
+    let warning = |holds: Vec<&Hold>| {
+        let Hold { partition, text, .. } = holds[0];
+        let message = match holds.len() - 1 {
+            0 => format!("it has no owner: {text}"),
+            more => format!("it and {more} more of {} have no owner: {text}", partition.network),
+        };
+        alert(UNOWNED, &partition.to_string(), Severity::Warning, message)
+    };
+    waiting.into_values().map(warning).collect()
 }
 
 /// Returns the members that should be running, but do not respond or have no leader.

@@ -79,6 +79,10 @@ fn needs_and_connections_are_declared_changed_and_shown() {
         shard(&cluster, "b")["hold"].as_str().is_some_and(|hold| hold.contains("pool licences"))
     });
 
+    let alerts = cluster.json(&["health"]);
+    let wait = alerts.iter().find(|alert| alert["subject"] == "in/b").expect("it is not healthy");
+    assert!(wait["message"].as_str().unwrap().contains("pool licences"), "{wait}");
+
     assert_eq!(text("shards connect in totals"), "in now sends to totals\n");
     assert_eq!(text("shards connect in totals"), "in already sends to totals\n");
     text("shards connect in/a totals/1");
