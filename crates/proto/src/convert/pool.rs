@@ -121,7 +121,6 @@ pub(super) fn allocation_message(id: &AllocationId, allocation: &Allocation) -> 
         _ => None,
     };
     let grant = allocation.grant();
-    let session = grant.map(|grant| grant.session).filter(|id| *id != AllocationGrant::NO_SESSION);
     v1::Allocation {
         pool: id.pool.to_string(),
         number: id.number,
@@ -132,7 +131,7 @@ pub(super) fn allocation_message(id: &AllocationId, allocation: &Allocation) -> 
         waiting_since_ms: allocation.waiting_since_ms,
         state: allocation.state.number(),
         epoch: grant.map(|grant| grant.epoch.into()),
-        grant_session: session.map(Into::into),
+        grant_session: grant.map(|grant| grant.session.into()),
         granted_at_ms: grant.map(|grant| grant.at_ms).unwrap_or_default(),
         revocation,
         required: allocation.required,
@@ -153,14 +152,14 @@ pub(super) fn read_allocation(
         return Err(ConvertError::new("pool", format!("does not match the key {id}")));
     }
     let grant = match (message.epoch, message.grant_session) {
-        (Some(epoch), session) => Some(AllocationGrant {
+        (Some(epoch), Some(session)) => Some(AllocationGrant {
             epoch: epoch.into(),
-            session: session.map_or(AllocationGrant::NO_SESSION, Into::into),
+            session: session.into(),
             at_ms: message.granted_at_ms,
         }),
         (None, None) if message.granted_at_ms == 0 => None,
         _ => {
-            let rule = "must be absent without an epoch, and so must granted_at_ms";
+            let rule = "must be set if and only if epoch and granted_at_ms are";
             return Err(ConvertError::new("grant_session", rule));
         }
     };
