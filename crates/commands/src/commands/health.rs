@@ -18,7 +18,7 @@ use quorate_node::internal::Redundancy;
 use tokio::time::{Instant, sleep};
 
 use super::{Context, policies::if_available, status::Survey};
-use crate::probe::Probe;
+use crate::{output::note, probe::Probe};
 
 /// The name of the leader's health check that later raises the same alert.
 const UNHEARD: &str = "member_unheard";
@@ -35,8 +35,11 @@ pub(super) async fn run(context: &Context) -> Result<ExitCode> {
     let found = listed.map_err(|error| context.explain(&error))?.value;
     let mut found: Vec<(AlertId, Alert)> =
         found.into_iter().map(|found| (found.id, found.alert.as_ref().clone())).collect();
-    let holds = if_available(context, client.list_holds(None).await)?;
-    found.extend(waits(&holds, &found));
+    // An overloaded coordinator sheds this read first, and its alerts must still be shown.
+    match if_available(context, client.list_holds(None).await) {
+        Ok(holds) => found.extend(waits(&holds, &found)),
+        Err(error) => note(&format!("warning: cannot tell which partitions wait: {error}")),
+    }
     let survey = Survey::of(context).await.map_err(|error| context.explain(&error))?;
     let known = |id: u64| {
         found
