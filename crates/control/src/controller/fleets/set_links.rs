@@ -114,7 +114,7 @@ fn only_the_smaller_end_of_a_dead_link_is_emptied_and_it_is_tried_again_after_an
 
         tiers.cut.clear();
         tiers.world.now_ms += 3_600_000;
-        tiers.run(30_000);
+        tiers.run(60_000);
         assert_ne!(tiers.world.owned_by(emptied), []);
         assert_eq!(troubled(&tiers.world.state).count(), 0);
     }

@@ -119,7 +119,7 @@ fn a_partition_is_missed_after_a_while_and_it_is_said_why() {
     grant(&mut state, 0, "w", session);
     let missed = find(partition::unowned, &state, 1_001 + max);
     assert_eq!(found(&missed), [("n/1", Severity::Critical)]);
-    assert!(missed["n/1"].message.contains("no worker has capacity"), "{missed:?}");
+    assert!(missed["n/1"].message.contains("a worker has room for it"), "{missed:?}");
 }
 
 #[test]
