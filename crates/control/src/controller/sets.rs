@@ -167,8 +167,10 @@ impl Cluster {
             let origin = Origin::new(C::label(), &act.reason);
             let request = Request { origin, ..act.command.clone().into() };
             let result = apply_request(&mut self.state, Stamp::at(now_ms), &request).outcome.result;
-            let Ok(Reply::Changed { changed }) = result else {
-                panic!("{}: {result:?}", act.reason)
+            let changed = match result {
+                Ok(Reply::Changed { changed }) => changed,
+                Ok(Reply::Evict { .. }) => 1,
+                _ => panic!("{}: {result:?}", act.reason),
             };
             if let Command::AssignPartitions { grants } = &act.command {
                 assert_eq!(changed as usize, grants.len(), "every grant is valid");

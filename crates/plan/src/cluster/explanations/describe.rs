@@ -147,8 +147,12 @@ fn missing(unowned: &mut Unowned<'_>, id: &PartitionId) -> Effect<'static> {
 fn revoked<'a>(state: &State, id: &PartitionId, partition: &'a Partition) -> Effect<'a> {
     let until_ms = holding_of(state, id)?.revoked_until_ms?;
     let owner = &partition.owner.as_ref()?.worker;
-    let text =
-        format!("its pool has revoked its grant; worker {owner} is evicted unless it releases it");
+    // An owner is evicted only for what it keeps from the pool.
+    if state.required_by(id).next().is_none() {
+        let text = format!("its network has lost its grants, so worker {owner} must release it");
+        return Some(("revoked", Some(owner), None, text));
+    }
+    let text = format!("its grant is revoked; worker {owner} is evicted unless it releases it");
     Some(("revoked", Some(owner), Some(until_ms), text))
 }
 

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_core::{
     Kind, Partition, PartitionId, PartitionState, State, WorkerState,
     internal::{
+        needs::is_outdated,
         policy::{
             PartitionFacts, PolicyStep, Purpose, active, due, is_warming_up, needs_room,
             ownership_options,
@@ -36,7 +37,7 @@ pub struct Operation {
 /// The steps of an operation, in order. The owner serves until `Release`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
-    /// It waits for its target's warm-up, for a standby, or after a failed save.
+    /// It is queued for a move, a drain or new needs. It waits for its target's warm-up, for a standby, or after a failed save.
     Prepare,
     /// It waits until another worker has room for it.
     Room,
@@ -96,7 +97,7 @@ pub fn operations(view: &ClusterView, state: &State, now_ms: u64) -> Vec<Operati
             operation.step = if needs_room(state, id, partition) {
                 let room = room_anywhere.get_or_insert_with(|| Room::of(state).with_untargeted());
                 if room.takers(id, 1).is_empty() { Step::Room } else { Step::Release }
-            } else if is_futile || gate.room().blocks_move(id) {
+            } else if !is_outdated(state, id) && (is_futile || gate.room().blocks_move(id)) {
                 Step::Cancel
             } else {
                 Step::Release
@@ -140,7 +141,7 @@ fn of_partition(
     let step = match partition.state {
         PartitionState::Unassigned => Step::Grant,
         PartitionState::Releasing => Step::Save,
-        _ if is_warming_up(state, partition) => Step::Prepare,
+        _ if is_warming_up(state, partition) || is_outdated(state, id) => Step::Prepare,
         _ => Step::Load,
     };
     let (purpose, since_ms) = if step == Step::Prepare {

@@ -1,13 +1,19 @@
 //! The partitions of a set, and the allocations that they take from its pool.
 
 use quorate_core::{
-    Command, Holder, RequestAllocation,
+    Command, Holder, Owner, RequestAllocation,
     fixtures::{create_named_set, name, partition, resources},
-    internal::{is_evicted, policy::PolicyCommand, replicas, watch::visited},
+    internal::{
+        is_evicted, owned_by,
+        policy::PolicyCommand,
+        replicas,
+        status::{Abilities, Report},
+        watch::visited,
+    },
 };
 use quorate_plan::internal::describe_waits;
 
-use super::super::{Cluster, LONG_S};
+use super::super::Cluster;
 
 #[test]
 fn only_granted_partitions_are_assigned_and_evenly_and_the_others_say_what_they_wait_for() {
@@ -159,20 +165,50 @@ fn an_owner_that_ignores_a_revocation_is_evicted_even_if_the_claim_is_withdrawn(
     assert_eq!(cluster.licences_in_use(), 1, "it may be in use until the session has ended");
 }
 
+/// Reports that a worker serves all that it owns.
+fn serve(cluster: &mut Cluster, owner: &Owner) {
+    let owned = owned_by(&cluster.state, &owner.worker);
+    let reports = owned
+        .filter_map(|(key, _, found)| Some((key.as_partition()?, Report::Serving(found.epoch?))))
+        .collect();
+    cluster.policy(PolicyCommand::Report(owner.session, reports));
+}
+
 #[test]
-fn new_needs_take_one_partition_at_a_time_and_stop_when_the_pool_cannot_meet_them() {
+fn new_needs_reach_the_next_partition_only_when_the_last_one_is_served_again() {
+    let mut cluster = Cluster::licensed(20, 10);
+    let owner = cluster.join("ingest", "w0", None);
+    cluster.policy(PolicyCommand::Declare(owner.session, Abilities::new(true, true)));
+    cluster.run(5);
+    serve(&mut cluster, &owner);
+
+    cluster.configure(|options| options.needs = [(name("licence"), 2)].into());
+    assert_eq!(cluster.run(20).len(), 1);
+    assert_eq!(cluster.licences_in_use(), 11);
+    assert_eq!(cluster.hold("ingest/t9").0, "gate");
+
+    for _ in 0..10 {
+        serve(&mut cluster, &owner);
+        cluster.run(4);
+    }
+    assert_eq!(cluster.counts(), [10]);
+    assert_eq!(cluster.licences_in_use(), 20);
+}
+
+#[test]
+fn no_partition_keeps_serving_on_needs_that_the_pool_can_never_grant() {
     let mut cluster = Cluster::licensed(10, 10);
     cluster.join("ingest", "w0", None);
     cluster.run(5);
 
     cluster.configure(|options| options.needs = [(name("licence"), 11)].into());
     cluster.run(30);
-    assert_eq!(cluster.counts(), [9]);
+    assert_eq!(cluster.counts(), [0]);
     let text = "pool p can never grant it: it needs 11 licence, and the pool has only 10";
     assert_eq!(cluster.hold("ingest/t0"), ("pool", text.to_owned()));
 
     cluster.set_licences(110);
-    cluster.run(60);
+    cluster.run(10);
     assert_eq!(cluster.counts(), [10]);
     assert_eq!(cluster.licences_in_use(), 110);
     cluster.assert_at_rest();
@@ -180,9 +216,10 @@ fn new_needs_take_one_partition_at_a_time_and_stop_when_the_pool_cannot_meet_the
 
 #[test]
 fn a_shard_splits_only_when_its_children_have_their_licences() {
-    let mut cluster = Cluster::with_pool(3);
+    let mut cluster = Cluster::with_pool(4);
     cluster.create_licensed(Some(2));
     cluster.join("ingest", "w0", None);
+    let job = cluster.queue_job("team", 1);
     cluster.run(5);
 
     cluster.policy(PolicyCommand::Resize(name("ingest"), 4));
@@ -191,7 +228,7 @@ fn a_shard_splits_only_when_its_children_have_their_licences() {
     let unsplit = replicas::of_partition(&cluster.state, &partition("ingest/1"));
     assert_eq!(unsplit.unwrap().splits_into, Some(4));
 
-    cluster.set_licences(4);
+    cluster.expire(job.session);
     cluster.run(30);
     assert_eq!(cluster.counts(), [4]);
 }
@@ -200,13 +237,13 @@ fn a_shard_splits_only_when_its_children_have_their_licences() {
 fn cost_of_changes(licences: u64, partitions: u32) -> u64 {
     let mut cluster = Cluster::licensed(licences, partitions);
     cluster.join("ingest", "w0", None);
-    cluster.run(LONG_S);
+    cluster.run(10);
 
-    let before = visited();
     cluster.change(&["new"], &["t0"]);
+    cluster.work();
+    let before = visited();
     let mut leader = std::mem::take(&mut cluster.leader);
     for _ in 0..4 {
-        cluster.work();
         cluster.pass(&mut leader.distributor);
         cluster.pass(&mut leader.scheduler);
     }

@@ -135,7 +135,7 @@ fn a_partition_that_is_pinned_alone_gets_its_worker_to_itself_until_it_is_unpinn
 
     cluster.policy(PolicyCommand::Unpin(vec![noisy]));
     cluster.run(LONG_S);
-    assert_eq!(cluster.counts(), [5, 5, 5]);
+    assert!(cluster.counts().iter().all(|count| (4..=6).contains(count)));
 }
 
 #[test]

@@ -29,7 +29,7 @@ fn no_two_of_a_group_come_to_one_worker() {
 0: p/2 - -> c: it has no owner
 0: p/4 - -> a: it has no owner
 no place for p/3: the worker has p/0, of the same anti-affinity group g
-a=2/1% b=1/50% c=1/50% traffic=9
+a=2/51% b=1/2550% c=1/2550% traffic=9
 "
     );
 }
@@ -52,7 +52,7 @@ fn of_those_that_share_a_worker_the_higher_numbers_move() {
         "\
 0: p/3 a -> b: its worker has another partition of anti-affinity group h
 0: p/0 a -> b: its worker has another partition of anti-affinity group g
-a=2/20% b=2/20% traffic=0
+a=2/100% b=2/100% traffic=0
 "
     );
 }
@@ -71,7 +71,7 @@ fn a_move_waits_until_the_other_of_its_group_has_left() {
         "\
 0: p/0 b -> a: its worker lacks label zone=x
 1: p/1 c -> b: its worker is being drained, after p/0
-a=1/10% b=1/10% traffic=0
+a=1/100% b=1/100% traffic=0
 "
     );
 }
@@ -86,7 +86,7 @@ fn who_shares_stays_when_the_other_has_left() {
         1 cpu=5 on a needs zone=x apart g";
     assert_eq!(
         run(text),
-        "0: p/0 a -> b: its worker has another partition of anti-affinity group g\na=1/50% b=1/90% traffic=0\n"
+        "0: p/0 a -> b: its worker has another partition of anti-affinity group g\na=1/71% b=1/128% traffic=0\n"
     );
 }
 
@@ -104,7 +104,7 @@ fn balance_and_traffic_keep_groups_apart() {
         run(text),
         "\
 0: p/1 a -> b: its worker is above its fair share
-a=2/40% b=2/21% traffic=100
+a=2/131% b=2/68% traffic=100
 "
     );
 }
@@ -137,7 +137,7 @@ fn a_group_speaks_against_a_worker() {
 no place for p/0: the worker has p/1, of the same anti-affinity group g
 no place for p/1: no worker accepts partitions
 no place for p/2: no worker accepts partitions
-b=2/60% traffic=0
+b=2/133% traffic=0
 "
     );
 }
@@ -163,7 +163,7 @@ fn who_grants_moves_nothing_that_has_a_worker() {
         "\
 0: p/5 - -> b: it has no owner
 no place for p/4: the worker has p/0, of the same anti-affinity group g
-a=2/133% b=1/90% traffic=0
+a=2/204% b=1/138% traffic=0
 "
     );
 }

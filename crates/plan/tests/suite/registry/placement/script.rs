@@ -70,7 +70,7 @@ fn nobodys_partitions_fill_workers_by_what_they_give() {
 0: p/1 - -> large: it has no owner
 0: p/2 - -> small: it has no owner
 0: p/3 - -> large: it has no owner
-large=3/50% small=1/50% traffic=0
+large=3/100% small=1/100% traffic=0
 "
     );
 }
@@ -93,7 +93,7 @@ fn what_exchanges_much_is_placed_together() {
 0: p/1 - -> b: it has no owner
 0: p/2 - -> b: it has no owner
 0: p/3 - -> a: it has no owner
-a=2/40% b=2/40% traffic=0
+a=2/100% b=2/100% traffic=0
 "
     );
 }
@@ -116,7 +116,7 @@ fn a_worker_that_is_lost_or_drained_is_left_by_all() {
 0: p/2 gone -> a: its worker is down
 0: p/0 b -> a: its worker is being drained
 no place for p/4: the worker is short of 60 cpu
-a=4/70% traffic=0
+a=4/100% traffic=0
 "
     );
 }
@@ -129,7 +129,7 @@ fn a_balanced_cluster_is_left_alone() {
         0 cpu=40 on a
         1 cpu=20 on b
         2 cpu=22 on b";
-    assert_eq!(run(text), "a=1/40% b=2/42% traffic=0\n");
+    assert_eq!(run(text), "a=1/97% b=2/102% traffic=0\n");
 }
 
 #[test]
@@ -148,7 +148,7 @@ fn who_has_more_than_its_share_gives_to_who_has_less() {
         "\
 0: p/2 a -> b: its worker is above its fair share, gain -4
 0: p/3 a -> b: its worker is above its fair share, gain 4
-a=2/40% b=2/40% traffic=0
+a=2/100% b=2/100% traffic=0
 "
     );
 }
@@ -160,12 +160,12 @@ fn what_rests_stays_unless_it_must_go() {
         worker b cpu=100
         0 cpu=20 on a rests
         1 cpu=20 on a rests";
-    assert_eq!(run(text), "a=2/40% b=0/0% traffic=0\n");
+    assert_eq!(run(text), "a=2/200% b=0/0% traffic=0\n");
     let text = "
         worker a cpu=100 draining
         worker b cpu=100
         0 cpu=20 on a rests";
-    assert_eq!(run(text), "0: p/0 a -> b: its worker is being drained\nb=1/20% traffic=0\n");
+    assert_eq!(run(text), "0: p/0 a -> b: its worker is being drained\nb=1/100% traffic=0\n");
 }
 
 #[test]
@@ -203,21 +203,21 @@ fn what_was_seen_counts_for_balance_and_what_is_declared_for_capacity() {
         1 cpu=20 on a seen 1000000
         2 cpu=20 on b seen 0
         3 cpu=20 on b seen 0";
-    let moved = "0: p/0 a -> b: its worker is above its fair share\na=1/20% b=3/20% traffic=0\n";
+    let moved = "0: p/0 a -> b: its worker is above its fair share\na=1/100% b=3/100% traffic=0\n";
     assert_eq!(run(text), moved);
     // Nobody was seen: all is even.
     assert_eq!(
         run(&text.replace(" seen 1000000", "").replace(" seen 0", "")),
-        "a=2/40% b=2/40% traffic=0\n"
+        "a=2/100% b=2/100% traffic=0\n"
     );
     // What b declares leaves no room, whatever it uses.
     let full = text.replace("2 cpu=20", "2 cpu=70");
-    assert_eq!(run(&full), "a=2/40% b=2/0% traffic=0\n");
+    assert_eq!(run(&full), "a=2/200% b=2/0% traffic=0\n");
     // What is seen to need more than a worker has is no reason against a place.
     let hot = "
         worker a cpu=100
         0 cpu=100 seen 3000000";
-    assert_eq!(run(hot), "0: p/0 - -> a: it has no owner\na=1/300% traffic=0\n");
+    assert_eq!(run(hot), "0: p/0 - -> a: it has no owner\na=1/100% traffic=0\n");
 }
 
 #[test]
@@ -254,7 +254,7 @@ fn what_exchanges_much_is_brought_together_where_loads_allow_it() {
         0 1 1";
     let text_after = "\
 0: p/2 a -> b: the move reduces cross-worker traffic, gain 100
-a=2/20% b=4/22% traffic=0
+a=2/95% b=4/104% traffic=0
 ";
     assert_eq!(run(text), text_after);
 }
@@ -275,7 +275,7 @@ fn a_label_that_is_required_is_kept_and_mended() {
 0: p/1 - -> a: it has no owner
 0: p/0 a -> b: its worker lacks label zone=y
 no place for p/2: the worker lacks label zone=z
-a=1/10% b=1/10% c=1/10% traffic=0
+a=1/100% b=1/100% c=1/100% traffic=0
 "
     );
 }
@@ -292,7 +292,7 @@ fn more_than_a_worker_gives_goes_elsewhere() {
         run(text),
         "\
 0: p/0 a -> b: its worker has insufficient cpu
-a=1/66% b=2/90% traffic=0
+a=1/78% b=2/106% traffic=0
 "
     );
 }
@@ -311,7 +311,7 @@ fn what_finds_its_label_while_an_overloaded_worker_is_relieved_is_moved_once() {
         "\
 0: p/1 a -> c: its worker has insufficient cpu
 1: p/0 b -> a: its worker has insufficient cpu, after p/1
-a=1/80% b=0/0% c=1/12% traffic=0
+a=1/442% b=0/0% c=1/67% traffic=0
 "
     );
 }
@@ -330,7 +330,7 @@ fn a_move_waits_for_what_must_leave_first() {
         "\
 0: p/0 b -> a: its worker lacks label zone=x
 1: p/1 c -> b: its worker is being drained, after p/0
-a=1/80% b=1/80% traffic=0
+a=1/100% b=1/100% traffic=0
 "
     );
 }
@@ -351,7 +351,7 @@ fn near_is_better_than_far() {
         run(text),
         "\
 0: p/3 - -> d: it has no owner
-a=1/30% b=1/30% c=1/30% d=1/30% traffic=7
+a=1/100% b=1/100% c=1/100% d=1/100% traffic=7
 "
     );
     let view = Cluster::parse(text).view();
@@ -427,13 +427,13 @@ fn a_wish_is_granted_when_it_can_be() {
 0: p/2 - -> a: it has no owner
 0: p/3 - -> a: it has no owner
 0: p/4 - -> a: it has no owner
-a=3/30% b=2/20% traffic=0
+a=3/120% b=2/80% traffic=0
 "
     );
     let text = "worker a cpu=100\nworker b cpu=100\n0 cpu=10 avoids a\n1 cpu=10 avoids a";
     assert_eq!(
         run(text),
-        "0: p/0 - -> b: it has no owner\n0: p/1 - -> b: it has no owner\na=0/0% b=2/20% traffic=0\n"
+        "0: p/0 - -> b: it has no owner\n0: p/1 - -> b: it has no owner\na=0/0% b=2/200% traffic=0\n"
     );
 }
 
@@ -444,7 +444,7 @@ fn what_nobody_limits_does_not_count() {
         worker b cpu=100
         0 cpu=10 gpu=1 on a
         1 cpu=10 on b";
-    assert_eq!(run(text), "a=1/10% b=1/10% traffic=0\n");
+    assert_eq!(run(text), "a=1/100% b=1/100% traffic=0\n");
     // Unless nobody limits anything.
     let text = "
         worker a
@@ -471,7 +471,7 @@ fn nothing_has_a_place_without_workers() {
         run("worker a max=1\n0\n1"),
         "0: p/0 - -> a: it has no owner\n\
          no place for p/1: the worker has the maximum of 1 partitions\n\
-         a=1/50% traffic=0\n"
+         a=1/100% traffic=0\n"
     );
 }
 
@@ -503,10 +503,10 @@ fn what_speaks_against_a_worker_is_said() {
     assert_eq!(why(1, "c"), "the worker is short of 10 cpu");
     assert_eq!(why(1, "d"), "the worker accepts no partitions");
     assert_eq!(why(1, "a"), "there");
-    // 90 of 220 are needed: a fair share of 40.9%, and 5% above it at most.
-    assert_eq!(why(1, "b"), "12 600000 170456", "3 steps away at 4 bytes per second");
+    // 90 of 220 are needed: a fair share is 40.9% of a capacity, so 60% is 147% of it. The tolerance is 5%.
+    assert_eq!(why(1, "b"), "12 1466669 416669", "3 steps away at 4 bytes per second");
     let why = explain(&view, &policy(), &id(1)).unwrap();
-    assert_eq!((why.worker, why.traffic, why.load_ppm), (Some(name("a")), 0, 600_000));
+    assert_eq!((why.worker, why.traffic, why.load_ppm), (Some(name("a")), 0, 1_466_669));
     let others: Vec<_> = why.others.iter().map(|other| other.worker.as_str()).collect();
     assert_eq!(others, ["b", "c", "d"]);
     assert_eq!(explain(&view, &policy(), &id(9)), None);
@@ -522,7 +522,7 @@ fn the_fair_share_of_an_explanation_ignores_other_services() {
         1 cpu=10 on b needs service=small
         2 cpu=90 on c needs service=large";
     let why = explain(&Cluster::parse(text).view(), &policy(), &id(0)).unwrap();
-    assert_eq!((why.load_ppm, why.fair_ppm), (100_000, 100_000));
+    assert_eq!((why.load_ppm, why.fair_ppm), (1_000_000, 1_000_000));
 }
 
 #[test]
@@ -537,7 +537,7 @@ fn what_would_move_without_a_worker_is_only_what_has_to() {
         3 cpu=10 on b";
     let cluster = Cluster::parse(text);
     let plan = what_if_lost(&cluster.view(), &policy(), &name("a")).unwrap();
-    assert_eq!(print(&plan), "0: p/0 a -> c: its worker is down\nb=3/30% c=1/30% traffic=0\n");
+    assert_eq!(print(&plan), "0: p/0 a -> c: its worker is down\nb=3/100% c=1/100% traffic=0\n");
     assert_eq!(what_if_lost(&cluster.view(), &policy(), &name("x")), None);
 }
 
