@@ -1,10 +1,23 @@
 """Resources, labels and connections of shard sets."""
 
+import json
+
 import pytest
 from test_shards import until
 from test_worker import PATIENCE_S, eventually
 
 import quorate
+
+TRAINER = """
+import quorate, sys
+
+@quorate.process
+def train(message):
+    message.answer(message.units)
+
+sys.stderr = sys.stdout
+quorate.run(quorate.Network("training", pool="trainers").add(train, needs={"licence": 1, "gpu": 1}), capacity={"gpu": [3]})
+"""
 
 
 def test_the_needs_of_a_set_change_key_by_key(client):
@@ -16,7 +29,7 @@ def test_the_needs_of_a_set_change_key_by_key(client):
     assert (changed.pool, changed.needs, changed.requires) == (None, {"cpu_millis": 500, "gpu": 1}, {})
     with pytest.raises(ValueError, match="gpu"):
         client.update_shard_set("needy", needs={"gpu": -1})
-    with pytest.raises(quorate.NotFound):
+    with pytest.raises(quorate.Rejected, match="no pool absent"):
         client.update_shard_set("needy", pool="absent")
     assert client.shard_set("needy") == changed
 
@@ -50,7 +63,7 @@ def test_a_shard_gets_its_units_on_the_worker_that_has_them_and_keeps_its_licenc
             assert client.undrain_workers({"host": "m7"}) == ["licensed.m7"]
 
             client.pin("licensed/acme", alone=True)
-            assert any("alone" in hold.text for hold in client.holds("licensed"))
+            assert any("takes no other partition" in hold.text for hold in client.holds("licensed"))
     client.delete_shard_set("licensed")
 
 
@@ -78,6 +91,13 @@ def test_reports_on_a_peer_reach_the_paths(run):
             await until(lambda: not paths)
 
     run(work)
+
+
+def test_a_handler_of_a_network_gets_the_units_of_its_pool_and_its_worker(programs, client):
+    client.create_pool("trainers", {"licence": ["l1"]})
+    programs.python(TRAINER).says("started")
+    assert json.loads(client.send("training", "train", "batch", within=PATIENCE_S)) == {"gpu": ["3"], "licence": ["l1"]}
+    client.delete_network("training")
 
 
 def test_a_failing_save_does_not_postpone_a_revocation(client):

@@ -80,8 +80,9 @@ fn failed_saves_do_not_postpone_a_revocation_and_the_other_shard_stays() {
 
     urgent.receives("gained");
     let partitions = cluster.json(&["partition", "list", "--network", "s"]);
-    let tokens = partitions.iter().map(|partition| &partition["token"]);
-    assert_eq!(tokens.filter(|token| !token.is_null()).collect::<Vec<_>>(), [&kept["token"]]);
+    let assigned = partitions.iter().filter(|partition| partition["state"] == "assigned");
+    let tokens: Vec<_> = assigned.map(|partition| &partition["token"]).collect();
+    assert_eq!(tokens, [&kept["token"]]);
     assert!(program.sidecar.log().contains("disk full"));
 }
 
