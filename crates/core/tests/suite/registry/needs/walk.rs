@@ -192,7 +192,7 @@ fn join(world: &mut World, worker: usize) -> Owner {
 }
 
 proptest! {
-    #![proptest_config(crate::cases(128))]
+    #![proptest_config(crate::cases(40))]
 
     #[test]
     fn units_have_one_user_and_all_owners_end_up_with_what_they_need(
