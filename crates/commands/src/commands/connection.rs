@@ -126,11 +126,10 @@ async fn show(context: &Context, id: &PathId) -> Result<()> {
         }
     }
 
+    let paths = client.list_paths(None).of_connection(id).await;
+    let paths = paths.map_err(|error| context.explain(&error))?.value;
+    // A coordinator of 0.6 lists all paths instead.
     let missing = || Failure::new(Exit::NotFound, format!("no connection {id}"));
-    let paths = match client.list_paths(Some(&id.from.network)).of_connection(id).await {
-        Err(error) if error.code() == Code::NotFound => return Err(missing().into()),
-        found => found.map_err(|error| context.explain(&error))?.value,
-    };
     let path = paths.iter().find(|path| path.connection == *id).ok_or_else(missing)?;
     let row = PathRow::new(None, path);
     context.output.lines(&row.text(), &row)

@@ -220,7 +220,11 @@ impl<'a> Projection<'a> {
                 keys.extend(family::dependents(self.state, &id, event.revision));
             }
         }
-        keys.retain(|key| self.selection.related.contains(&key.kind));
+        let follows_holder = self.selection.lists_own_statuses();
+        keys.retain(|key| {
+            self.selection.related.contains(&key.kind)
+                || (follows_holder && key.kind == Kind::AllocationStatus)
+        });
         keys
     }
 

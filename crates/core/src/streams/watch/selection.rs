@@ -89,6 +89,15 @@ impl Selection {
             || self.filter.kinds.contains(&Kind::Grant)
     }
 
+    /// Returns whether it has the statuses of the allocations that its viewer's sessions hold. A partition's grant passes between
+    /// sessions while its status stays as it is, so the allocation's change moves the status into or out of the view.
+    pub(super) fn lists_own_statuses(&self) -> bool {
+        let kinds = &self.filter.kinds;
+        self.viewer.is_some()
+            && self.filter.is_listing()
+            && (kinds.is_empty() || kinds.contains(&Kind::AllocationStatus))
+    }
+
     /// Returns the resolved filter.
     #[must_use]
     pub fn filter(&self) -> &Filter {
@@ -133,6 +142,11 @@ impl Selection {
             (None, Some(partition)) => Some(partition.to_string()),
             (None, None) => {
                 topic.ranges = self.filter.ranges().collect();
+                let allocations =
+                    KeyRange::Prefix(Kind::Allocation, self.filter.key_prefix.clone());
+                if self.lists_own_statuses() && !topic.ranges.contains(&allocations) {
+                    topic.ranges.push(allocations);
+                }
                 network.as_ref().filter(|_| !self.related.is_empty()).map(within)
             }
         };
@@ -239,7 +253,10 @@ impl Selection {
             ranges.insert(Kind::Partition, KeyRange::all(Kind::Partition));
         }
         let has = |kind| self.related.contains(&kind);
-        if has(Kind::AllocationStatus) || (has(Kind::Allocation) && has(Kind::Load)) {
+        if has(Kind::AllocationStatus)
+            || self.lists_own_statuses()
+            || (has(Kind::Allocation) && has(Kind::Load))
+        {
             ranges.insert(Kind::Allocation, KeyRange::all(Kind::Allocation));
         }
         for input in self.views().flat_map(|it| it.triggers(&self.filter)) {
