@@ -67,7 +67,10 @@ fn a_workers_resources_are_one_object_of_amounts_and_lists_of_names() {
 
 #[test]
 fn named_units_are_a_list_or_an_object_with_that_list() {
-    let create = |gpu| request("pool/create", &json!({ "units": { "gpu": gpu } }));
+    let create = |gpu| {
+        let parsed = request("pool/create", &json!({ "units": { "gpu": gpu } }));
+        parsed.map(|message| message.transcode_to::<v1::ChangePoolRequest>().unwrap())
+    };
     assert_eq!(create(json!(["a", "b"])).unwrap(), create(json!({ "names": ["a", "b"] })).unwrap());
     let error = create(json!(2)).unwrap_err().to_string();
     assert_eq!(error, "units.gpu: must be a list of names, such as [\"0\", \"1\"]");

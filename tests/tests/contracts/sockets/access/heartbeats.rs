@@ -26,29 +26,29 @@ async fn a_worker_with_the_documented_permissions_gets_units_and_reports_loads_a
         response
     };
 
-    let pool = json!({ "name": "licences", "units": { "licence": ["l1"] } });
+    let pool = json!({ "name": "licences", "units": { "licence": ["l1", "l2"] } });
     must("alice", "pool/create", pool).await;
     let needs = json!({ "licence": 1, "gpu": 1 });
-    let set = json!({ "name": "ingest", "count": 1, "pool": "licences", "needs": needs });
+    let set = json!({ "name": "ingest", "count": 2, "pool": "licences", "needs": needs });
     must("alice", "partition/create-shard-set", set).await;
     let edge = json!({ "from": "ingest", "to": "ingest" });
     assert_eq!(post("ingest", "partition/connect-shards", edge.clone()).await.0, 403);
     must("alice", "partition/connect-shards", edge).await;
 
     let mut request = json!({
-        "set": "ingest", "name": "a", "labels": { "host": "m7" }, "resources": { "gpu": [0], "memory_bytes": 64 },
+        "set": "ingest", "name": "a", "labels": { "host": "m7" }, "resources": { "gpu": [0, 1], "memory_bytes": 64 },
     });
-    let shard = until("it owns the shard", async || {
+    let shard = until("it owns both shards", async || {
         let mut response = must("ingest", "partition/heartbeat", request.clone()).await;
         request["cursor"] = response["cursor"].take();
-        response["shards"].get(0).cloned()
+        response["shards"].get(1).cloned()
     })
     .await;
-    assert_eq!(shard["units"], json!({ "gpu": ["0"], "licence": ["l1"] }));
+    assert_eq!(shard["units"], json!({ "gpu": ["1"], "licence": ["l2"] }));
 
     request["labels"]["host"] = json!("m8");
     request["loads"] = json!([{ "partition": "ingest/0", "load": 12.5 }]);
-    request["peers"] = json!([{ "partition": "ingest/0", "token": shard["token"], "up": true }]);
+    request["peers"] = json!([{ "partition": "ingest/1", "token": shard["token"], "up": true }]);
     assert_eq!(must("ingest", "partition/heartbeat", request).await["skipped"], json!([]));
     let paths = must("ingest", "connection/list-paths", json!({ "network": "ingest" })).await;
     assert_eq!(paths["paths"][0]["state"], "up");
