@@ -29,8 +29,9 @@ pub(crate) struct SetRow {
     options: Options,
     needs: BTreeMap<Name, u64>,
     requires: BTreeMap<String, String>,
-    pool: Option<Name>,
-    tenant: Option<Name>,
+    /// Empty if it has none, like the tenant.
+    pool: String,
+    tenant: String,
     sends_to: Vec<String>,
     workers: u32,
     serving: u32,
@@ -92,8 +93,8 @@ impl From<&ShardSetSummary> for SetRow {
             },
             needs: set.options.needs.clone(),
             requires: set.options.requires.clone(),
-            pool: set.options.pool.clone(),
-            tenant: set.options.tenant.clone(),
+            pool: set.options.pool.clone().map(String::from).unwrap_or_default(),
+            tenant: set.options.tenant.clone().map(String::from).unwrap_or_default(),
             sends_to: set.sends_to.clone(),
             workers: set.workers,
             serving: set.serving,
@@ -145,8 +146,11 @@ impl SetRow {
             }
         }
         parts.extend(self.options.standbys.map(|count| format!("standbys={count}")));
-        parts.extend(self.pool.as_ref().map(|pool| format!("pool={pool}")));
-        parts.extend(self.tenant.as_ref().map(|tenant| format!("tenant={tenant}")));
+        for (flag, name) in [("pool", &self.pool), ("tenant", &self.tenant)] {
+            if !name.is_empty() {
+                parts.push(format!("{flag}={name}"));
+            }
+        }
         parts.extend(needs(&self.needs, &self.requires));
         if parts.is_empty() { "none".to_owned() } else { parts.join(" ") }
     }

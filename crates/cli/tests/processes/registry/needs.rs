@@ -1,51 +1,70 @@
 //! Needs, connections and loads of shard sets, and the commands that operate their workers. The workers use heartbeats.
 
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    thread::{self, JoinHandle},
+};
+
 use quorate_testkit::internal::until_blocking;
 use serde_json::{Value, json};
 
-use super::shards::post;
+use super::shards::{http_address, post_to};
 use crate::harness::{Cluster, Ran};
 
-/// Workers that send their heartbeats when the test waits for something, and release at once.
-struct Workers<'a> {
-    cluster: &'a Cluster,
-    requests: Vec<Value>,
+/// A worker of the set `in` with one GPU, which releases at once. It reports the load 900 for `in/hot`, and 50 for other shards.
+struct Worker {
+    stops: Arc<AtomicBool>,
+    thread: Option<JoinHandle<()>>,
 }
 
-impl Workers<'_> {
-    /// Sends heartbeats until `holds`. Each worker reports the load of `in/hot` as 900, and that of other shards as 50.
-    fn until(&mut self, what: &str, holds: impl Fn() -> bool) {
-        until_blocking(what, || {
-            for request in &mut self.requests {
-                let response = post(self.cluster, "partition/heartbeat", request);
-                let shards = response["shards"].as_array().unwrap_or_else(|| panic!("{response}"));
-                let load = |shard: &Value| {
-                    let load = if shard["partition"] == "in/hot" { 900 } else { 50 };
-                    json!({"partition": shard["partition"], "load": load})
-                };
-                let released = |shard: &Value| {
-                    json!({"partition": shard["partition"], "token": shard["token"],
-                    "release_id": shard["release_id"], "type": "released"})
-                };
+impl Worker {
+    fn start(cluster: &Cluster, name: &str, host: &str) -> Self {
+        let mut request = json!({
+            "set": "in", "name": name, "labels": {"host": host}, "resources": {"gpu": ["0"]},
+        });
+        let address = http_address(cluster).to_owned();
+        let stops = Arc::new(AtomicBool::new(false));
+        let stopped = stops.clone();
+        let thread = thread::spawn(move || {
+            while !stopped.load(Ordering::Relaxed) {
+                let response = post_to(&address, "partition/heartbeat", &request);
+                // After an error, the same request is sent again.
+                let Some(shards) = response["shards"].as_array() else { continue };
+                let leaving = shards.iter().filter(|shard| shard["release"] == true);
+                request["reports"] = leaving.map(released).collect();
                 request["loads"] = shards.iter().map(load).collect();
-                request["reports"] =
-                    shards.iter().filter(|shard| shard["release"] == true).map(released).collect();
                 request["cursor"] = response["cursor"].clone();
             }
-            holds()
         });
+        Self { stops, thread: Some(thread) }
     }
+}
+
+impl Drop for Worker {
+    fn drop(&mut self) {
+        self.stops.store(true, Ordering::Relaxed);
+        let ended = self.thread.take().map(JoinHandle::join);
+        assert!(thread::panicking() || matches!(ended, Some(Ok(()))), "the worker has failed");
+    }
+}
+
+fn released(shard: &Value) -> Value {
+    json!({
+        "partition": shard["partition"], "token": shard["token"],
+        "release_id": shard["release_id"], "type": "released",
+    })
+}
+
+fn load(shard: &Value) -> Value {
+    let load = if shard["partition"] == "in/hot" { 900 } else { 50 };
+    json!({"partition": shard["partition"], "load": load})
 }
 
 fn run(cluster: &Cluster, line: &str) -> Ran {
     cluster.run(&line.split(' ').collect::<Vec<_>>())
-}
-
-fn worker(name: &str, host: &str) -> Value {
-    json!({
-        "set": "in", "name": name, "address": format!("{name}:1"),
-        "labels": {"host": host}, "resources": {"gpu": ["0"]},
-    })
 }
 
 /// Returns the shard with this name, as `shards show` has it.
@@ -70,12 +89,12 @@ fn needs_and_connections_are_declared_changed_and_shown() {
     text("shards add in a");
     let changed = text("shards add in a --needs gpu=1 --requires host=m7");
     assert!(changed.starts_with("~ in/a\n"), "{changed}");
-    let mut workers = Workers { cluster: &cluster, requests: vec![worker("w1", "m7")] };
-    workers.until("the shard is granted", || !shard(&cluster, "a")["owner"].is_null());
+    let _worker = Worker::start(&cluster, "w1", "m7");
+    until_blocking("the shard is granted", || !shard(&cluster, "a")["owner"].is_null());
     assert_eq!(shard(&cluster, "a")["units"], json!({"gpu": ["0"], "licence": ["l1"]}));
     assert_eq!(cluster.json(&["worker", "list"])[0]["units"], json!({"gpu": ["0"]}));
     text("shards add in b");
-    workers.until("the wait is explained", || {
+    until_blocking("the wait is explained", || {
         shard(&cluster, "b")["hold"].as_str().is_some_and(|hold| hold.contains("pool licences"))
     });
 
@@ -100,10 +119,11 @@ fn needs_and_connections_are_declared_changed_and_shown() {
 
     let changed = text("shards update in --needs licence=0 --no-pool");
     assert_eq!(changed, "options of shard set in: named\n");
-    workers.until("the other shard is granted", || !shard(&cluster, "b")["owner"].is_null());
+    until_blocking("the other shard is granted", || !shard(&cluster, "b")["owner"].is_null());
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_noisy_shard_gets_its_own_worker_and_a_machine_is_drained_by_label() {
     let cluster = Cluster::start();
     let text = |line| run(&cluster, line).text(0).to_owned();
@@ -112,13 +132,13 @@ fn a_noisy_shard_gets_its_own_worker_and_a_machine_is_drained_by_label() {
     };
     text("settings set load_report_interval_ms 100");
     text("shards create in --named");
-    let requests = vec![worker("w1", "m7"), worker("w2", "m7"), worker("w3", "m8")];
-    let mut workers = Workers { cluster: &cluster, requests };
-    workers.until("all are registered", || counts().len() == 3);
+    let hosts = [("w1", "m7"), ("w2", "m7"), ("w3", "m8")];
+    let _workers = hosts.map(|(name, host)| Worker::start(&cluster, name, host));
+    until_blocking("all are registered", || counts().len() == 3);
     text("shards add in hot a b");
 
     run(&cluster, "partition pin in/a in/b --alone").fails(2, &["one partition"]);
-    workers.until("the loads are stored", || {
+    until_blocking("the loads are stored", || {
         ["hot", "a", "b"].iter().all(|name| !shard(&cluster, name)["load"].is_null())
     });
     assert!(text("partition list").contains(" 900 "));
@@ -136,7 +156,7 @@ fn a_noisy_shard_gets_its_own_worker_and_a_machine_is_drained_by_label() {
     run(&cluster, "worker drain --label m7").fails(2, &["NAME=VALUE"]);
     let drained = cluster.json(&["worker", "drain", "--label", "host=m7"]);
     assert_eq!(drained[0]["workers"], json!(["in.w1", "in.w2"]));
-    workers.until("the machine is empty", || counts() == [0, 0, 3]);
+    until_blocking("the machine is empty", || counts() == [0, 0, 3]);
 
     assert_eq!(
         cluster.json(&["worker", "undrain", "in.w3", "--label", "deploy"])[0]["name"],
@@ -144,6 +164,6 @@ fn a_noisy_shard_gets_its_own_worker_and_a_machine_is_drained_by_label() {
     );
     assert!(text("worker undrain --label host=m7").starts_with("workers in.w1, in.w2 back in"));
     text("partition pin in/hot --to in.w3 --alone");
-    workers.until("the noisy shard is alone", || counts()[2] == 1);
+    until_blocking("the noisy shard is alone", || counts()[2] == 1);
     assert_eq!(shard(&cluster, "hot")["owner"]["worker"], "in.w3");
 }

@@ -15,9 +15,17 @@ fn shards(cluster: &Cluster, line: &str) -> Ran {
     cluster.run(&line.split(' ').collect::<Vec<_>>())
 }
 
+/// Returns where a member serves the HTTP API.
+pub(super) fn http_address(cluster: &Cluster) -> &str {
+    cluster.member(2)["metrics"].as_str().unwrap().split('/').nth(2).unwrap()
+}
+
+fn post(cluster: &Cluster, path: &str, body: &Value) -> Value {
+    post_to(http_address(cluster), path, body)
+}
+
 /// Returns the JSON body of the response.
-pub(super) fn post(cluster: &Cluster, path: &str, body: &Value) -> Value {
-    let address = cluster.member(2)["metrics"].as_str().unwrap().split('/').nth(2).unwrap();
+pub(super) fn post_to(address: &str, path: &str, body: &Value) -> Value {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(DEADLINE)).unwrap();
     let body = body.to_string();
