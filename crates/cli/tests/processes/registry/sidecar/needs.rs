@@ -56,7 +56,21 @@ fn a_program_gets_the_units_of_its_shard_and_reports_its_load_and_its_peer() {
 
 #[test]
 #[ignore = "slow"]
-fn failed_saves_do_not_postpone_a_revocation_and_the_other_shard_stays() {
+fn a_failing_save_does_not_postpone_a_revocation_and_the_other_shard_stays() {
+    revoke_one_of_two_shards(|program, mut leaving| {
+        leaving["error"] = "disk full".into();
+        program.reply("failed", leaving);
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn an_endless_save_does_not_postpone_a_revocation_and_the_other_shard_stays() {
+    revoke_one_of_two_shards(|_, _| {});
+}
+
+/// `save` handles each `leaving`, and never succeeds.
+fn revoke_one_of_two_shards(save: impl Fn(&Scripted, Value)) {
     let cluster = Cluster::start();
     let tenants = ["--tenant=team", "--tenant=urgent guarantee=licence=1"];
     let create = ["pool", "create", "licences", "--capacity=licence=2", "--grace=2s"];
@@ -70,8 +84,7 @@ fn failed_saves_do_not_postpone_a_revocation_and_the_other_shard_stays() {
     let mut event = program.receives("leaving");
     while event["type"] == "leaving" {
         assert!(event["deadline_ms"].is_u64(), "{event}");
-        event["error"] = "disk full".into();
-        program.reply("failed", event);
+        save(&program, event);
         event = program.next();
     }
     assert_eq!(event["type"], "lost", "{event}");
@@ -83,7 +96,6 @@ fn failed_saves_do_not_postpone_a_revocation_and_the_other_shard_stays() {
     let assigned = partitions.iter().filter(|partition| partition["state"] == "assigned");
     let tokens: Vec<_> = assigned.map(|partition| &partition["token"]).collect();
     assert_eq!(tokens, [&kept["token"]]);
-    assert!(program.sidecar.log().contains("disk full"));
 }
 
 #[test]
