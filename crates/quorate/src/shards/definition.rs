@@ -197,5 +197,5 @@ fn refused(set: &Name, error: quorate_client::Error) -> Error {
 }
 
 fn invalid(set: &str, rejection: &Rejection) -> Error {
-    Error::Invalid(format!("shard set {set:?}: the {} {}", rejection.field, rejection.rule))
+    Error::Invalid(format!("shard set {set:?}: {}: {}", rejection.field, rejection.rule))
 }

@@ -209,7 +209,10 @@ impl Lifecycle {
                     self.notices.push(Notice::Report(id.clone(), lost));
                 }
                 // Force would cost a host in another process the state of all its partitions.
-                if entry.retry_at.is_some() || self.keeps_state && !entry.is_given_up {
+                if entry.retry_at.is_some()
+                    || self.awaits_saves
+                    || self.keeps_state && !entry.is_given_up
+                {
                     self.discard(id, cause, now);
                 } else {
                     self.direct(id, Phase::Lost, Step::Overdue(cause), None);
