@@ -11,7 +11,7 @@ use quorate_core::{
         needs::{Awaited, Clearance, limit_on},
         policy::{of_partition, ownership_options, serves},
         room::{Lack, Room},
-        shard_set::ShardSet,
+        shard_set::{SHARDS, ShardSet},
     },
     registry::component::{Declarers, components, lacked_component, names_components},
 };
@@ -168,6 +168,9 @@ impl<'a> Unowned<'a> {
         let example =
             lacks.find(|(_, lack)| !matches!(lack, Lack::Suitability | Lack::Component(_)));
         Some(Missing::Room(match example {
+            Some((name, Lack::Resource(resource))) if resource.as_str() == SHARDS => {
+                format!("no worker has capacity for it: worker {name} is full")
+            }
             Some((name, lack)) => format!("no worker has capacity for it: worker {name} {lack}"),
             None => "no worker has everything that it requires".to_owned(),
         }))
