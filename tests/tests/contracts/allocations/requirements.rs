@@ -1,4 +1,4 @@
-//! A network that names a pool: its partitions' needs become allocations, granted as capacity allows.
+//! A network that names a pool: its partitions' needs become allocations, which are granted together.
 
 use std::collections::BTreeMap;
 
@@ -41,9 +41,9 @@ async fn put_pool(coordinator: &Coordinator, idle_timeout_ms: u64) {
     assert_eq!(done(coordinator, Command::PutPool { name: name("p"), pool }).await, Reply::Done);
 }
 
-/// A network of four partitions that need two CPUs each.
+/// A network of four partitions that need one CPU each.
 fn network(pool: &str, tenant: &str) -> v1::ApplyNetworkRequest {
-    let needs = || Some(v1::Resources { amounts: [("cpu".to_owned(), 2)].into() });
+    let needs = || Some(v1::Resources { amounts: [("cpu".to_owned(), 1)].into() });
     let process = |number| v1::Process {
         id: format!("p{number}"),
         component: "test".into(),
@@ -101,7 +101,7 @@ fn reasons(state: &State) -> Vec<String> {
 }
 
 #[tokio::test(crate = "simulated")]
-async fn partitions_are_granted_their_needs_up_to_the_capacity_of_the_pool() {
+async fn partitions_are_granted_their_needs_together_once_a_worker_can_take_them() {
     let cluster = SimCluster::serving(1).await;
     let one = cluster.node(1).coordinator();
     let mut networks = NetworkServiceClient::new(cluster.channel(MemberId(1)));
@@ -116,14 +116,15 @@ async fn partitions_are_granted_their_needs_up_to_the_capacity_of_the_pool() {
     networks.apply(network("p", "a")).await.unwrap();
     until_state(one, |state| counts(state) == (0, 4)).await;
     register(one, "w").await;
-    until_state(one, |state| counts(state) == (2, 2)).await;
-    let owned = |index| one.view().state.partition(&id(index)).unwrap().owner.is_some();
-    assert!((0..PARTITIONS).all(owned), "granted or not, they run");
+    until_state(one, |state| counts(state) == (4, 0)).await;
+    let is_owned = |state: &State, index| state.partition(&id(index)).unwrap().owner.is_some();
+    until_state(one, |state| (0..PARTITIONS).all(|index| is_owned(state, index))).await;
 
     // While the network exists, its allocations cannot be released, nor its pool deleted.
     let all = required(&one.view().state);
-    let (waits, _) = all.values().find(|(_, granted)| !granted).unwrap();
-    let release = Command::ReleaseAllocation { id: waits.clone(), epoch: None };
+    let (first, _) = &all[&id(0)];
+    let epoch = one.view().state.allocation(first).unwrap().grant().map(|grant| grant.epoch);
+    let release = Command::ReleaseAllocation { id: first.clone(), epoch };
     let refused = one.propose(release, deadline()).await.unwrap().outcome.result.unwrap_err();
     assert_eq!(refused.reason, Reason::PreconditionFailed);
     let delete = || v1::DeletePoolRequest { name: "p".into(), ..Default::default() };
@@ -138,10 +139,10 @@ async fn partitions_are_granted_their_needs_up_to_the_capacity_of_the_pool() {
     assert!(listed.len() == 4 && listed.iter().all(is_required));
     assert_eq!(
         reasons(&one.view().state),
-        ["requirements of 4 partitions of net", "pool p: 2 by fair share"]
+        ["requirements of 4 partitions of net", "pool p: 1 by fair share"]
     );
     let done = one.activity().counts(ControllerName::Distributor).done;
-    assert_eq!(done, [("granted", 2), ("required", 4)].into());
+    assert_eq!(done, [("granted", 4), ("required", 4)].into());
 
     let gone = v1::DeleteNetworkRequest { name: "net".into(), ..Default::default() };
     networks.delete(gone).await.unwrap();
@@ -161,7 +162,7 @@ async fn leader_changes_do_not_request_the_needs_of_partitions_again() {
     let Ok(Planned::Change(command, _)) = planned else { panic!("{planned:?}") };
     done(one, command).await;
     register(one, "w").await;
-    until_state(one, |state| counts(state) == (2, 2)).await;
+    until_state(one, |state| counts(state) == (4, 0)).await;
     let asked = |state: &State| {
         let all = reasons(state).into_iter();
         all.filter(|reason| reason.starts_with("requirements")).collect::<Vec<_>>()
@@ -242,8 +243,11 @@ async fn a_network_loses_and_regains_a_pool_with_its_team() {
     assert_eq!(allocations().await, 6, "another member has the pool");
 
     allow(one, "second", &MEMBER[..1]).await;
-    assert_eq!(allocations().await, 1, "the holder may still use the raw request that fitted");
-    super::resources::release_revoked(one).await;
+    assert_eq!(allocations().await, 5, "the owner may still use all that was granted");
+    for index in 0..PARTITIONS {
+        let epoch = one.view().state.partition(&id(index)).unwrap().epoch.unwrap();
+        done(one, Command::ReleasePartition { id: id(index), epoch }).await;
+    }
     assert_eq!(allocations().await, 0);
     assert!(cluster.client().request_allocation(raw).await.is_err());
     let alerts = cluster.client().list_alerts().await.unwrap().value;
