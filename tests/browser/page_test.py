@@ -305,6 +305,27 @@ class Plain(Views, unittest.TestCase):
             self.shows("ingest 6 ", "#shard-sets")
             self.assertNotIn("ingest", self.text("#dataflow-networks"))
 
+    def test_w_a_set_shows_its_needs_units_waits_and_connections(self) -> None:
+        self.page = self.pages[-1]
+        self.addCleanup(self.cluster.run, "pool", "delete", "seats")
+        self.addCleanup(self.delete_set, "needy")
+        self.cluster.run("pool", "create", "seats", "--capacity", "seat=[s1,s2]")
+        with shard_set(self.cluster, "needy", ["x", "y"], "a", resources={"gpu": ["0"]}):
+            self.cluster.run("shards", "set", "needy", "--pool", "seats", "--needs", "seat=1")
+            self.cluster.run("shards", "add", "needy", "x", "--needs", "gpu=1")
+            self.cluster.run("shards", "connect", "needy/x", "needy/y")
+            self.show("network/needy")
+            self.shows("Each shard needs seat=1 Pool seats", "#facts")
+            self.shows(r"needy/x serving .* gpu=\[0\] seat=\[s\d\] needy/y serving .* seat=\[s\d\]", "#routes tbody")
+            self.shows("needy/x->needy/y ", "#paths")
+            self.cluster.run("shards", "add", "needy", "z")
+            self.shows("needy/z pool .*pool seats", "#holds")
+            self.show("partition/needy/x")
+            self.shows("Units gpu=.* Resources seat=1 gpu=1 Pool seats", "#facts")
+            self.shows("load is 100.0% of its fair share", "#explanation")
+            self.show("workers")
+            self.shows(r"needy.a active 2 100.0% .* gpu=\[0\]", "main")
+
     def test_w_a_failed_shard_is_explained_by_its_error(self) -> None:
         self.page = self.pages[-1]
         self.addCleanup(self.delete_set, "broken")
