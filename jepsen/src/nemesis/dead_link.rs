@@ -2,7 +2,7 @@
 //!
 //! Both copies keep their sessions, so only their reports can change the map. `check::program::links` judges.
 
-use quorate_core::LinkState;
+use quorate_core::{LinkState, MemberId};
 
 use super::world::World;
 use crate::{
@@ -12,6 +12,11 @@ use crate::{
 };
 
 impl World {
+    /// Waits until a send has crossed from one host to another. Shards that have just moved have not sent anything yet.
+    pub(crate) async fn await_send(&self) {
+        self.until(TRUE_WITHIN, |it| last_used_link(it).is_some()).await;
+    }
+
     /// Waits until the links agree with what the workers have observed so far. Returns whether they do.
     pub(crate) async fn await_links(&self) -> bool {
         let since = self.recorder.now();
@@ -23,15 +28,7 @@ impl World {
 
     /// Cuts the link that was last used between two hosts, and heals it. Awaits the map after each step.
     pub(crate) async fn kill_link(&self) -> anyhow::Result<()> {
-        let hosts = self.tracked(|it| {
-            let mut observations = it.links.observations(&it.service);
-            observations.sort_by_key(|observation| observation.last);
-            let mut hosts = observations.iter().filter_map(|observation| {
-                Some([observation.from.holder.host?, observation.to.holder.host?])
-            });
-            hosts.rfind(|[from, to]| from != to)
-        });
-        let Some([from, to]) = hosts else { return Ok(()) };
+        let Some([from, to]) = self.tracked(last_used_link) else { return Ok(()) };
         let observes = |tracker: &Tracker, state: LinkState| {
             tracker.links.observations(&tracker.service).iter().any(|it| {
                 it.state == state
@@ -54,4 +51,14 @@ impl World {
         }
         Ok(())
     }
+}
+
+/// Returns the sending and the receiving host of the last send between current owners on two hosts.
+fn last_used_link(tracker: &Tracker) -> Option<[MemberId; 2]> {
+    let mut observations = tracker.links.observations(&tracker.service);
+    observations.sort_by_key(|observation| observation.last);
+    let mut hosts = observations.iter().filter_map(|observation| {
+        Some([observation.from.holder.host?, observation.to.holder.host?])
+    });
+    hosts.rfind(|[from, to]| from != to)
 }

@@ -418,10 +418,11 @@ impl UserProgram {
 
     /// Compares the connection map with the program's sends, as it is and then while one link dies and recovers.
     async fn check_links(&self) -> anyhow::Result<()> {
-        if self.world.tracked(|it| it.links.has_sends())
-            && self.world.await_links().await
-            && self.cuts_link
-        {
+        if !self.world.tracked(|it| it.links.has_sends()) {
+            return Ok(());
+        }
+        self.world.await_send().await;
+        if self.world.await_links().await && self.cuts_link {
             self.world.kill_link().await?;
         }
         Ok(())
