@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     allocations::{
-        grant::{RevocationCause, Units, status_of},
+        grant::{AllocationStatus, RevocationCause, Units, status_of},
         holding::{Holding, counting_units, provides, units_of_worker},
         needs,
         pool::{Allocation, AllocationGrant, AllocationState, Holder, Preemption},
@@ -134,9 +134,6 @@ pub(crate) fn end(draft: &mut Draft<'_>, id: &PartitionId, partition: &Partition
         let found = allocation(draft, &Key::allocation(held));
         if keeps_grants && found.is_some_and(|it| matches!(it.state, AllocationState::Granted(_))) {
             bind(draft, held, AllocationGrant::NO_SESSION);
-            // What the former owner has reported about its use says nothing about the next one.
-            grant::update(draft, held, |status| status.leased = Resources::default());
-            draft.delete_if_present(&Key::load(&LoadId::Allocation(held.clone())));
         } else {
             allocation::requeue(draft, held);
         }
@@ -156,6 +153,15 @@ fn bind(draft: &mut Draft<'_>, id: &AllocationId, session: SessionId) {
     let grant = AllocationGrant { epoch: draft.epoch(), session, at_ms: draft.state().time_ms() };
     let state = AllocationState::Granted(grant);
     allocation::put(draft, &key, Allocation { state, ..(*found).clone() });
+
+    // What the former owner has reported about its use says nothing about the next one.
+    draft.delete_if_present(&Key::load(&LoadId::Allocation(id.clone())));
+    let status_key = Key::of::<AllocationStatus>(id);
+    if draft.get(&status_key).is_some() {
+        // It is written even if it is the same. An account sees it only while its session has the grant, so its watches need a change.
+        let status = AllocationStatus { leased: Resources::default(), ..grant::status(draft, id) };
+        draft.put(&status_key, Record::AllocationStatus(Arc::new(status)));
+    }
 }
 
 /// Takes back grants that their partitions cannot use. Skips those that have changed.
