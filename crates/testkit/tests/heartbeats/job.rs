@@ -14,6 +14,9 @@ use crate::{
     world::World,
 };
 
+/// Longer than a seed. Without a limit, a request that begins during an outage fails.
+const WAIT_MAX: Duration = Duration::from_secs(600);
+
 pub(crate) struct Job {
     pub(crate) program: SimProgram,
     grant: Arc<OnceLock<PoolGrant>>,
@@ -28,7 +31,7 @@ impl Job {
         let world = world.clone();
         let slot = job.grant.clone();
         job.program.spawn(async move {
-            match acquire.await {
+            match acquire.timeout(WAIT_MAX).await {
                 Ok(grant) => {
                     world.count("a job is granted");
                     let grant = slot.get_or_init(|| grant);

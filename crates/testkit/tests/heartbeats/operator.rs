@@ -230,6 +230,10 @@ impl Operator {
         self.requests.iter().all(JoinHandle::is_finished)
     }
 
+    pub(crate) fn has_no_leavers(&self) -> bool {
+        !self.workers.iter().any(Worker::is_leaving)
+    }
+
     pub(crate) fn replace_gone_workers(&mut self) {
         for worker in self.workers.iter_mut().filter(|worker| worker.is_gone()) {
             *worker = Worker::start(&self.world, self.cluster.program(), worker.role);

@@ -169,6 +169,7 @@ impl Operator {
     /// Expects each record to become right, now that only dead links are left.
     async fn recover(&mut self) {
         self.expect("the operator's calls end", Self::has_no_requests).await;
+        self.expect("the stopped workers leave", Self::has_no_leavers).await;
         self.replace_gone_workers();
         for host in HOSTS {
             // It is refused if neither worker of the host runs. A new run is not draining.

@@ -125,6 +125,11 @@ impl Worker {
         self.memory.lock().is_leaving = true;
     }
 
+    /// Returns whether it was asked to leave, and still runs.
+    pub(crate) fn is_leaving(&self) -> bool {
+        !self.is_gone() && self.memory.lock().is_leaving
+    }
+
     pub(crate) fn is_gone(&self) -> bool {
         self.memory.lock().has_left || !self.program.is_alive()
     }
