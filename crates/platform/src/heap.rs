@@ -33,12 +33,11 @@ pub fn trim() {
 /// process starts a thread.
 #[cfg(feature = "mimalloc")]
 pub fn set_purge_delay(delay_ms: u16) {
-    // `mi_option_purge_delay` in mimalloc.h, for which the bindings have no constant.
-    const PURGE_DELAY: libmimalloc_sys::mi_option_t = 15;
+    use libmimalloc_sys::{mi_option_purge_delay, mi_option_set_default};
 
     #[expect(unsafe_code, reason = "no safe binding exists")]
     // SAFETY: the call takes no pointer. It stores one word without a lock, which no other thread reads yet.
     unsafe {
-        libmimalloc_sys::mi_option_set_default(PURGE_DELAY, delay_ms.into());
+        mi_option_set_default(mi_option_purge_delay, delay_ms.into());
     }
 }
