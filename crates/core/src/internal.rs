@@ -100,7 +100,7 @@ pub mod needs {
     pub use crate::{
         allocations::{
             clearance::{Awaited, Clearance},
-            holding::{holding_of, is_outdated, records_of_grant, units_of_worker},
+            holding::{has_new_needs, holding_of, is_outdated, records_of_grant, units_of_worker},
             needs::{Needs, limit_on, source_of},
         },
         base::level::WITH_NEEDS,

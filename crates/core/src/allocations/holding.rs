@@ -59,6 +59,21 @@ pub fn is_outdated(state: &State, id: &PartitionId) -> bool {
     holding_of(state, id).is_some_and(|holding| holding.is_outdated)
 }
 
+/// Returns whether a shard's needs have changed, and its owner can serve it on the former ones until the new ones can be met.
+#[must_use]
+pub fn has_new_needs(state: &State, id: &PartitionId) -> bool {
+    is_outdated(state, id) && is_provided(state, id)
+}
+
+/// Returns whether the owner of a shard still declares all that it was assigned the shard with.
+pub(crate) fn is_provided(state: &State, id: &PartitionId) -> bool {
+    let Some(shard) = state.partition(id) else { return false };
+    let Some(owner) = &shard.owner else { return false };
+    let none = Units::new();
+    let units = units_of_worker(state, &owner.worker).unwrap_or(&none);
+    state.worker(&owner.worker).is_some_and(|worker| provides(state, id, shard, worker, units))
+}
+
 /// Returns the named units that a worker has registered, if it has any.
 #[must_use]
 pub fn units_of_worker<'a>(state: &'a State, worker: &Name) -> Option<&'a Units> {

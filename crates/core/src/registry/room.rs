@@ -20,11 +20,16 @@ use super::{
 };
 use crate::{
     access::{Need, Right},
-    allocations::{holding::records_of_grant, needs::limit_on, sums::Sums},
+    allocations::{
+        holding::records_of_grant,
+        needs::{Needs, limit_on},
+        sums::Sums,
+    },
     base::{
         key::{Key, KeyRange, PartitionId},
         level::{WITH_ROOM, too_low},
         name::Name,
+        resources::Resources,
     },
     registry::options::{Spread, ownership_options},
     store::{
@@ -41,7 +46,7 @@ pub struct Room<'a> {
     state: &'a State,
     /// The worker that each moving partition counts on.
     reserved: BTreeMap<PartitionId, Name>,
-    /// Invariant: the sums of `reserved`, by worker.
+    /// Invariant: the sums of `reserved`, by worker, and the demand from [`Self::reserve_with`].
     arrivals: BTreeMap<Name, Arrivals>,
     /// By network, once one of its grouped partitions was checked.
     groups: BTreeMap<Name, Groups>,
@@ -148,6 +153,27 @@ impl<'a> Room<'a> {
     pub fn first_fit(&mut self, id: &PartitionId) -> Option<Name> {
         let seeker = self.seeker(id)?;
         self.fitting(&seeker).next().cloned()
+    }
+
+    /// Like [`Self::lack`], for a shard once it is released and has these needs. The worker may be its owner.
+    pub fn lack_with(&mut self, id: &PartitionId, needs: &Needs, name: &Name) -> Option<Lack> {
+        let worker = self.state.worker(name).filter(|worker| worker.state == WorkerState::Active);
+        let (Some(seeker), Some(worker)) = (self.seeker(id), worker) else {
+            return Some(Lack::Suitability);
+        };
+
+        let demand = added_on(seeker.partition, needs, name);
+        let partition = Partition { demand, ..needs.recorded_in(seeker.partition.clone()) };
+        let lack = self.lack_on(&Seeker { partition: &partition, ..seeker }, name, worker);
+        // Its owner gets no more partitions than it has.
+        lack.filter(|lack| !matches!(lack, Lack::Limit(_)) || !is_owner(&partition, name))
+    }
+
+    /// Counts on `worker` what a shard will add there once it has these needs.
+    pub fn reserve_with(&mut self, id: &PartitionId, needs: &Needs, worker: &Name) {
+        let Some(partition) = self.state.partition(id) else { return };
+        let arrivals = self.arrivals.entry(worker.clone()).or_default();
+        arrivals.demand.add(&added_on(partition, needs, worker));
     }
 
     /// Returns the workers that may take over a partition of a drained worker. If it has ready standbys, only those may.
@@ -347,6 +373,21 @@ impl<'a> Room<'a> {
             + self.state.bytes_of_connections(id)
             + self.state.bytes_of_allocations(id)
     }
+}
+
+fn is_owner(partition: &Partition, worker: &Name) -> bool {
+    partition.owner.as_ref().is_some_and(|owner| owner.worker == *worker)
+}
+
+/// Returns how much more of a worker a partition would take with these needs than it does now.
+fn added_on(partition: &Partition, needs: &Needs, worker: &Name) -> Resources {
+    let mut added = needs.worker.clone();
+    if is_owner(partition, worker) {
+        for (resource, held) in partition.demand.iter() {
+            added.set(resource.clone(), needs.worker.get(resource).saturating_sub(held));
+        }
+    }
+    added
 }
 
 impl Groups {

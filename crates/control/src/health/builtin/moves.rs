@@ -85,6 +85,12 @@ fn overdue(state: &State, operation: Operation, now_ms: u64) -> Option<(Partitio
             );
             Some((id, message))
         }
+        Step::Needs(shortage) if is_old(operation.since_ms) => {
+            let message = format!(
+                "{id} is still served with its former needs after five minutes: {shortage}. Provide the new needs, or change them back"
+            );
+            Some((id, message))
+        }
         Step::Prepare
             if is_old(operation.since_ms) && ownership_options(state, &id.network).standbys > 0 =>
         {

@@ -20,7 +20,7 @@ use super::{
 use crate::{
     allocations::{
         grant::{AllocationStatus, RevocationCause, Units, status_of},
-        holding::{Holding, counting_units, provides, units_of_worker},
+        holding::{Holding, counting_units, is_provided, provides, units_of_worker},
         needs,
         pool::{Allocation, AllocationGrant, AllocationState, Holder, Preemption},
     },
@@ -265,6 +265,13 @@ pub(crate) fn set_outdated(draft: &mut Draft<'_>, id: &PartitionId, is_outdated:
             facts.moving_ms.get_or_insert(state.time_ms());
             facts.is_gated |= is_paced;
         });
+    }
+}
+
+/// Makes a shard whose needs have changed pass the gate, even if its worker reports nothing.
+pub(crate) fn pace(draft: &mut Draft<'_>, id: &PartitionId) {
+    if is_served(draft.state(), id) && is_provided(draft.state(), id) {
+        draft.remember(id, |facts| facts.is_gated = true);
     }
 }
 

@@ -6,8 +6,8 @@
 //! resized if its pool has the capacity (`allocation::resize`). The leader decides when to
 //! reconcile ([`Command::RequireAllocations`]), so a requirement may lag behind its partition. Such a partition is not assigned.
 //!
-//! An allocation is replaced only while its partition has no owner. The owner of a shard is asked to release it when the gate
-//! admits that. The owner of a network's partition is asked immediately, because it runs the new processes as soon as it sees them.
+//! An allocation is replaced only while its partition has no owner. The owner of a shard is asked to release it when its new
+//! needs can be met and the gate admits that. The owner of a network's partition is asked immediately, because it runs the new processes as soon as it sees them.
 //!
 //! [`Command::RequireAllocations`]: crate::store::command::Command::RequireAllocations
 
@@ -79,7 +79,10 @@ pub(crate) fn require(draft: &mut Draft<'_>, partitions: &[PartitionId]) -> Repl
                 holding::set_outdated(draft, id, false);
             }
             Some(Adjustment::Outdated(is_outdated)) => {
-                holding::set_outdated(draft, id, is_outdated)
+                holding::set_outdated(draft, id, is_outdated);
+                if is_outdated {
+                    holding::pace(draft, id);
+                }
             }
             Some(Adjustment::Refit) => refit(draft, &mut uses, id, state.requirement(id).as_ref()),
             Some(Adjustment::Revoke) => revoke(draft, id, RevocationCause::Released),
@@ -194,7 +197,10 @@ fn replace(
 
     let Some(wanted) = wanted else { return before.is_some() };
     let waited = before.and_then(|before| waiting_since(state, before, &wanted));
-    handoff::abandon(draft, id);
+    // A shard keeps its place in the gate, so that no others follow it into the queue.
+    if state.partition(id).is_some_and(|partition| !partition.processes.is_empty()) {
+        handoff::abandon(draft, id);
+    }
     create_required(draft, deltas, id, wanted, waited.unwrap_or(state.time_ms()))
         || before.is_some()
 }

@@ -43,6 +43,9 @@ use crate::{
     },
 };
 
+/// The label that names a worker's machine.
+const HOST_LABEL: &str = "host";
+
 /// Registers a worker, or updates its address, capacity, labels and units. Idempotent.
 pub(crate) fn register(
     draft: &mut Draft<'_>,
@@ -86,6 +89,7 @@ pub(crate) fn register(
     }
 
     check_units_in_use(draft.state(), command, units)?;
+    check_units_of_host(draft.state(), command, units)?;
     draft.remember(&WorkerUnits(&name), |known| known.clone_from(units));
 
     let capacity = counting_units(capacity, units);
@@ -133,6 +137,45 @@ fn check_units_in_use(
                 "the partitions of worker {name} use {resource}, so it cannot start or stop naming its units; drain or restart the worker first"
             );
             let rejection = Rejection::new(Reason::PreconditionFailed, message);
+            return Err(Rejection { field: "units".into(), ..rejection });
+        }
+    }
+    Ok(())
+}
+
+/// Checks that no other running worker of the same machine declares one of these units, or has a partition that holds it.
+///
+/// Workers of different accounts are not compared, or one team could lock out another by copying its labels.
+fn check_units_of_host(
+    state: &State,
+    command: &RegisterWorker,
+    units: &Units,
+) -> Result<(), Rejection> {
+    let Some(host) = command.labels.get(HOST_LABEL).filter(|_| !units.is_empty()) else {
+        return Ok(());
+    };
+    let account = |session| Some(state.session(session)?.attribution()?.account);
+    let neighbors = state.all::<Worker>().filter(|(name, worker)| {
+        *name != command.name
+            && worker.labels.get(HOST_LABEL) == Some(host)
+            && worker.session.is_some_and(|session| account(session) == account(command.session))
+    });
+
+    for (other, _) in neighbors {
+        for (resource, names) in units {
+            let declared = units_of_worker(state, &other).and_then(|units| units.get(resource));
+            let is_taken = |unit: &&String| {
+                let held = (other.clone(), resource.clone(), (*unit).clone());
+                declared.is_some_and(|names| names.contains(unit))
+                    || state.in_use.worker_units.contains_key(&held)
+            };
+            let Some(unit) = names.iter().find(is_taken) else { continue };
+            let message = format!(
+                "{resource} {unit} of host {host} belongs to worker {other}, whose session is alive; give each worker of a \
+                 machine its own units"
+            );
+            // As with a name, the other may be an earlier run, and workers wait for its session to expire.
+            let rejection = Rejection::new(Reason::AlreadyExists, message);
             return Err(Rejection { field: "units".into(), ..rejection });
         }
     }

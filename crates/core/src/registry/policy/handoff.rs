@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    allocations::holding::has_new_needs,
     base::{
         extensible::{Since, extensible},
         key::PartitionId,
@@ -57,7 +58,7 @@ pub fn is_served(state: &State, id: &PartitionId) -> bool {
 }
 
 /// Returns whether a planned move or drain of a partition must pass the gate. Between workers that report nothing, the gate
-/// would see no outcome.
+/// would see no outcome, except whether a shard with new needs gets an owner at all.
 #[must_use]
 pub fn needs_gate(state: &State, id: &PartitionId, target: Option<&Name>) -> bool {
     let partition = state.partition(id).filter(|it| it.state == PartitionState::Assigned);
@@ -65,5 +66,6 @@ pub fn needs_gate(state: &State, id: &PartitionId, target: Option<&Name>) -> boo
     let target = target.and_then(|it| state.worker(it)?.session);
     let mut sessions = [owner.session].into_iter().chain(target);
 
-    has_gate(state) && sessions.any(|it| state.policy(&it).is_some_and(|it| it.loads.is_reported))
+    let is_reported = sessions.any(|it| state.policy(&it).is_some_and(|it| it.loads.is_reported));
+    has_gate(state) && (is_reported || has_new_needs(state, id))
 }

@@ -1,6 +1,6 @@
 //! Describes what the ownership policies do to each partition, for operators.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
     Key, Name, OwnerState, Partition, PartitionId, PartitionState, Replicas, State, Worker,
@@ -84,8 +84,10 @@ pub fn describe_holds(
     for it in operations.iter().filter(|it| wanted(&it.partition)) {
         add(&it.partition, operation(state, it, &options_of(&it.partition)));
     }
+    let short = operations.iter().filter(|it| matches!(it.step, Step::Needs(_)));
+    let short: BTreeSet<&PartitionId> = short.map(|it| &it.partition).collect();
     for (id, record) in &records {
-        add(id, outdated(state, id));
+        add(id, outdated(state, id).filter(|_| !short.contains(id)));
         add(id, unsaved(state, id, record));
         add(id, avoided(state, id, record));
         add(id, without_standbys(&holds, id, record));
@@ -223,6 +225,12 @@ fn operation<'a>(
         Step::Room => {
             let text = "its worker is drained, and keeps serving it until another has room for it";
             Some(("room", None, None, text.to_owned()))
+        }
+        Step::Needs(shortage) => {
+            let text = format!(
+                "it is served with its former needs until the new ones can be met: {shortage}"
+            );
+            Some(("needs", owner, None, text))
         }
         Step::Group(other) => {
             let text = format!("it moves once {other} of its group is served again");

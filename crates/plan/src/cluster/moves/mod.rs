@@ -3,5 +3,6 @@
 
 pub(crate) mod gate;
 pub(crate) mod lag;
+mod new_needs;
 pub(crate) mod operations;
 pub(crate) mod order;

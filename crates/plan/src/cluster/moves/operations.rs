@@ -7,17 +7,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_core::{
     Kind, Partition, PartitionId, PartitionState, State, WorkerState,
     internal::{
-        needs::is_outdated,
+        needs::{has_new_needs, is_outdated},
         policy::{
             PartitionFacts, PolicyStep, Purpose, active, due, is_warming_up, needs_room,
             ownership_options,
         },
-        room::Room,
+        room::{Room, is_protected},
         unsettled,
     },
 };
 
-use super::gate::{Blocked, Gate};
+use super::{
+    gate::{Blocked, Gate},
+    new_needs::Supply,
+};
 use crate::cluster::view::ClusterView;
 
 /// A partition's way to its next owner.
@@ -41,6 +44,8 @@ pub enum Step {
     Prepare,
     /// It waits until another worker has room for it.
     Room,
+    /// It waits until its new needs can be met. The clause says what is short.
+    Needs(String),
     /// It waits until this member of its anti-affinity group is served.
     Group(PartitionId),
     /// It waits while one partition at a time shows whether a failure has ended.
@@ -112,9 +117,16 @@ pub fn operations(view: &ClusterView, state: &State, now_ms: u64) -> Vec<Operati
     }
 
     all.sort_by_key(|(it, _)| (it.purpose, it.since_ms));
+    let mut supply = None;
     for (operation, is_gated) in all.iter_mut().filter(|(it, _)| it.step == Step::Release) {
         let Operation { partition: id, purpose, since_ms, step } = operation;
-        if let Some(other) = gate.motion.awaited(state, id, now_ms) {
+        let may_stay = has_new_needs(state, id)
+            && state.partition(id).is_some_and(|partition| is_protected(state, partition));
+        let mut supply = may_stay.then(|| supply.get_or_insert_with(|| Supply::of(state)));
+
+        if let Some(shortage) = supply.as_mut().and_then(|it| it.shortage(id)) {
+            *step = Step::Needs(shortage);
+        } else if let Some(other) = gate.motion.awaited(state, id, now_ms) {
             *step = Step::Group(other);
         } else if *is_gated && gate.awaits_probe(id, *purpose) {
             *step = Step::Probe;
@@ -122,6 +134,9 @@ pub fn operations(view: &ClusterView, state: &State, now_ms: u64) -> Vec<Operati
             *step = Step::Gate(blocked);
         } else {
             gate.motion.admit(state, id, now_ms);
+            if let Some(supply) = supply {
+                supply.claim(id);
+            }
         }
     }
     all.into_iter().map(|(operation, _)| operation).collect()

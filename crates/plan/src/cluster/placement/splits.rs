@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use quorate_core::{
     Name, PartitionId, Replicas, State, WorkerState,
     internal::{
-        needs::Clearance,
+        needs::{Clearance, is_outdated},
         policy::{PROBATION_CRASHES, is_served, of_partition},
         replicas,
         timing::PATIENCE_MS,
@@ -37,6 +37,11 @@ pub(crate) fn ready(state: &State, set: &Name, now_ms: u64) -> Vec<PartitionId> 
     for (id, record) in state.all_in::<Replicas>(set).filter(|(_, it)| it.splits_into.is_some()) {
         // The keys that go to a child without its grant would be unserved.
         if children(&id, record).any(|child| clearance.awaited(&child).is_some()) {
+            continue;
+        }
+
+        // A split would release it, whether or not its new needs can be met.
+        if is_outdated(state, &id) {
             continue;
         }
 

@@ -195,23 +195,94 @@ fn new_needs_reach_the_next_partition_only_when_the_last_one_is_served_again() {
     assert_eq!(cluster.licences_in_use(), 20);
 }
 
+const KEPT: &str = "it is served with its former needs until the new ones can be met";
+
 #[test]
-fn no_partition_keeps_serving_on_needs_that_the_pool_can_never_grant() {
+fn all_partitions_keep_serving_until_the_pool_can_grant_their_new_needs() {
     let mut cluster = Cluster::licensed(10, 10);
     cluster.join("ingest", "w0", None);
     cluster.run(5);
 
     cluster.configure(|options| options.needs = [(name("licence"), 11)].into());
-    cluster.run(30);
-    assert_eq!(cluster.counts(), [0]);
-    let text = "pool p can never grant it: it needs 11 licence, and the pool has only 10";
-    assert_eq!(cluster.hold("ingest/t0"), ("pool", text.to_owned()));
+    assert_eq!(cluster.run(30), []);
+    assert_eq!(cluster.counts(), [10]);
+    let text = "pool p can never grant them: it needs 11 licence, and the pool has only 10";
+    assert_eq!(cluster.hold("ingest/t0"), ("needs", format!("{KEPT}: {text}")));
+    cluster.assert_at_rest();
 
     cluster.set_licences(110);
-    cluster.run(10);
+    cluster.run(60);
     assert_eq!(cluster.counts(), [10]);
     assert_eq!(cluster.licences_in_use(), 110);
     cluster.assert_at_rest();
+}
+
+#[test]
+fn only_as_many_partitions_get_their_new_needs_as_the_pool_has_room_for() {
+    // The gate of so many partitions admits several at a time.
+    let mut cluster = Cluster::licensed(63, 60);
+    cluster.join("ingest", "w0", None);
+    cluster.run(5);
+
+    cluster.configure(|options| options.needs = [(name("licence"), 3)].into());
+    assert_eq!(cluster.run(30).len(), 1);
+    assert_eq!(cluster.counts(), [60]);
+    assert_eq!(cluster.licences_in_use(), 62);
+    let text = format!("{KEPT}: pool p has too little licence free");
+    assert_eq!(cluster.hold("ingest/t9"), ("needs", text));
+}
+
+#[test]
+fn a_need_that_no_worker_has_takes_no_partition_down_even_when_one_joins_or_is_drained() {
+    let mut cluster = Cluster::licensed(4, 4);
+    let first = cluster.join_with_gpus("w0", 4);
+    cluster.run(5);
+
+    cluster.configure(|options| options.needs = [(name("gpus"), 1)].into());
+    assert_eq!(cluster.run(10), []);
+    let text = format!("{KEPT}: no worker can meet them; its own declares no gpus");
+    assert_eq!(cluster.hold("ingest/t0"), ("needs", text));
+    cluster.join_with_gpus("w1", 4);
+    cluster.run(30);
+    assert_eq!(cluster.counts(), [4, 0]);
+    cluster.policy(PolicyCommand::DrainServing(first.worker));
+    cluster.run(30);
+    assert_eq!(cluster.counts(), [4, 0]);
+
+    cluster.configure(|options| options.needs = [(name("gpus"), 0), (name("gpu"), 1)].into());
+    cluster.run(60);
+    assert_eq!(cluster.counts(), [0, 4]);
+}
+
+#[test]
+fn only_as_many_partitions_get_their_new_needs_as_the_workers_have_room_for() {
+    let mut cluster = Cluster::licensed(60, 60);
+    cluster.join_with_gpus("w0", 2);
+    cluster.run(5);
+
+    cluster.configure(|options| options.needs = [(name("gpu"), 1)].into());
+    assert_eq!(cluster.run(30).len(), 2);
+    assert_eq!(cluster.counts(), [60]);
+
+    // The operator overrules the wait.
+    cluster.policy(PolicyCommand::Resume(vec![partition("ingest/t9")]));
+    cluster.run(5);
+    assert_eq!(cluster.counts(), [59]);
+}
+
+#[test]
+fn a_partition_that_loses_its_turn_in_the_queue_keeps_the_others_from_following_it() {
+    let mut cluster = Cluster::licensed(4, 4);
+    cluster.configure(|options| options.tenant = Some(name("vip")));
+    cluster.join("ingest", "w0", None);
+    cluster.run(5);
+    for _ in 0..4 {
+        cluster.queue_job("vip", 1);
+    }
+
+    cluster.configure(|options| options.tenant = Some(name("team")));
+    cluster.run(30);
+    assert_eq!(cluster.counts(), [3]);
 }
 
 #[test]

@@ -363,6 +363,28 @@ fn a_worker_that_loses_a_unit_must_release_the_shard_that_holds_it() {
 }
 
 #[test]
+fn a_unit_of_a_host_belongs_to_one_worker_until_that_has_let_go() {
+    let (mut world, a, b) = World::serving();
+    let on = |host: &str, identity, gpus: &[&str]| WorkerOptions {
+        labels: [("host".to_owned(), host.to_owned())].into(),
+        ..with_gpus(identity, gpus)
+    };
+    world.run(&world.registration_again(&a, &on("m7", "a", &["0", "1"])));
+    world.run(&world.registration_again(&b, &on("m8", "b", &["0", "1"])));
+    world.run(&world.registration_again(&b, &on("m7", "b", &["2"])));
+    let overlapping = world.registration_again(&b, &on("m7", "b", &["0", "2"]));
+    assert_eq!(world.refusal(&overlapping), Reason::AlreadyExists);
+
+    world.run(&add("y", |own| own.needs = [(name("gpu"), 1)].into()));
+    world.distribute();
+    world.grant("y", &a);
+    world.run(&world.registration_again(&a, &on("m7", "a", &["1"])));
+    assert_eq!(world.refusal(&overlapping), Reason::AlreadyExists, "a shard still holds it");
+    world.run(&Command::CloseSession { id: a.session });
+    world.run(&overlapping);
+}
+
+#[test]
 fn a_name_keeps_its_own_needs_until_it_is_removed_or_given_others() {
     let mut world = World::licensed(None);
     let exempt = add("x", |own| own.needs = [(name("licence"), 0)].into());
