@@ -160,11 +160,23 @@ impl Directory {
     /// Returns a partition's pool and demand, if its network has `wait_for_grant`. The outer `None` means that this is not known
     /// yet.
     pub(crate) fn requirement(&self, id: &PartitionId) -> Option<Option<(&Name, &Resources)>> {
+        let waits = self.networks.get(&id.network)?.options.as_ref()?.wait_for_grant;
+        Some(self.pooled_demand(id)?.filter(|_| waits))
+    }
+
+    /// Like [`Self::requirement`], for any network with a pool.
+    pub(crate) fn pooled_demand(&self, id: &PartitionId) -> Option<Option<(&Name, &Resources)>> {
         let view = self.networks.get(&id.network)?;
-        let (waits, demand) =
-            (view.options.as_ref()?.wait_for_grant, &view.partitions.get(&id.index())?.demand);
+        let demand = &view.partitions.get(&id.index())?.demand;
         let pool = view.network.as_ref()?.spec.policy.pool.as_ref();
-        Some(pool.filter(|_| waits && !demand.is_empty()).map(|pool| (pool, demand)))
+        Some(pool.filter(|_| !demand.is_empty()).map(|pool| (pool, demand)))
+    }
+
+    /// Returns whether the partition has this process.
+    pub(crate) fn is_placed(&self, name: &ProcessName, partition: &PartitionId) -> bool {
+        self.networks
+            .get(&name.network)
+            .is_some_and(|it| it.places.get(&name.process) == Some(&partition.index()))
     }
 
     /// Returns the processes that a process sends to, with the workers that own them.

@@ -1,7 +1,7 @@
-//! Connects [`Leases`] to a cluster below feature level 13, which assigns a partition before its allocation is granted.
+//! Connects [`Leases`] to the cluster: watches the pools, and sends the reports.
 //!
-//! Workers are upgraded before coordinators, and keep their partitions through the upgrade. This module and `leases` can go
-//! when level 12 is no longer served.
+//! A cluster below feature level 13 assigns a partition before its allocation is granted. Workers are upgraded before
+//! coordinators and keep their partitions through the upgrade, so this module also tells which assignments came with their grants.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

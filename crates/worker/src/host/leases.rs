@@ -1,7 +1,10 @@
 //! The grants of this worker's partitions, and what it reports of their use. Pure.
 //!
-//! Below feature level 13, a partition with `wait_for_grant` runs only on what the cluster has recorded as leased. A revoked grant
-//! ends when the worker reports that it uses nothing. A report is repeated until the watch shows it.
+//! A grant does not shrink below what its worker has reported as leased, and the worker lowers that amount only after the removed
+//! instances have stopped. A report is repeated until the watch shows it.
+//!
+//! Below feature level 13, a partition with `wait_for_grant` also runs only on what is leased, and a revoked grant ends when the
+//! worker reports that it uses nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +14,7 @@ use quorate_client::{
 };
 use quorate_core::{
     AllocationId, Holder, Name, PartitionId, Resources, SessionId,
-    internal::lease::{Units, Use, covers},
+    internal::lease::{Units, Use, covers, union},
 };
 use tokio::time::Instant;
 
@@ -28,10 +31,14 @@ pub(super) struct Leases {
 /// What one partition needs and does.
 #[derive(Debug, Default)]
 pub(super) struct Activity {
-    /// Its demand, if it runs only with a grant.
+    /// Its demand, if its use is reported.
     pub(super) demand: Option<Resources>,
     /// Whether any of its processes runs, or is stopping.
     pub(super) is_running: bool,
+    /// Whether more runs than its demand accounts for.
+    pub(super) has_surplus: bool,
+    /// Whether it was assigned together with its grant.
+    pub(super) came_with_grant: bool,
 }
 
 impl Leases {
@@ -111,12 +118,17 @@ impl Leases {
     /// Returns the reports that the cluster lacks. `activity` is `None` while a partition's definition is unknown.
     pub(super) fn reports(&self, activity: impl Fn(&PartitionId) -> Option<Activity>) -> Vec<Use> {
         let report = |(partition, (id, seen)): (_, &(AllocationId, Observed))| {
-            let Activity { demand, is_running } = activity(partition)?;
-            let amount = match demand {
-                _ if seen.deadline.is_some() => (!is_running).then(Resources::default)?,
-                demand => {
-                    Some(demand.unwrap_or_default()).filter(|it| *it != seen.status.leased)?
-                }
+            let Activity { demand, is_running, has_surplus, came_with_grant } =
+                activity(partition)?;
+            let leased = &seen.status.leased;
+            let amount = if seen.deadline.is_some() {
+                // A grant that came with the partition ends with its release.
+                (!is_running && !came_with_grant).then(Resources::default)?
+            } else {
+                let demand =
+                    demand.map(|it| if came_with_grant { shrinkable(&it, seen) } else { it });
+                let used = demand.map(|it| if has_surplus { union(&it, leased) } else { it });
+                Some(used.unwrap_or_default()).filter(|it| it != leased)?
             };
             covers(&seen.allocation.amount, &amount).then(|| Use {
                 id: id.clone(),
@@ -126,4 +138,12 @@ impl Leases {
         };
         self.grants.iter().filter_map(report).collect()
     }
+}
+
+/// Returns the part of a demand that a grant provides as plain amounts. Its named units stay until the partition is released.
+fn shrinkable(demand: &Resources, grant: &Observed) -> Resources {
+    let amounts = demand.iter().filter(|(resource, _)| {
+        grant.allocation.amount.get(resource) > 0 && !grant.status.units.contains_key(*resource)
+    });
+    amounts.map(|(resource, amount)| (resource.clone(), amount)).collect()
 }

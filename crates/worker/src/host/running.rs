@@ -29,6 +29,7 @@ use super::{
     undelivered::Undelivered,
 };
 use crate::{
+    command::STOP_GRACE,
     components::Component,
     control_groups::ControlGroups,
     directory::{Placement, Setup},
@@ -205,6 +206,8 @@ pub(super) struct Running {
     started_at: Instant,
     /// Overrides when its commands are killed after a stop.
     pub(super) kill_at: watch::Sender<Option<Instant>>,
+    /// Since when no instance that was removed runs any more. Its command may, for its grace.
+    surplus_until: Option<Instant>,
     /// The key of most queued messages, and the number of consecutive checks that found it.
     hot_key: Option<(Bytes, u32)>,
     partition: watch::Sender<OwnedPartition>,
@@ -259,6 +262,7 @@ impl Running {
             unreachable_since: None,
             started_at: Instant::now(),
             kill_at,
+            surplus_until: None,
             hot_key: None,
             partition,
             placement: watch::Sender::new(placement),
@@ -291,6 +295,9 @@ impl Running {
 
     /// Publishes the current partition, epoch and placement to the process's tasks.
     pub(super) fn update(&mut self, partition: &OwnedPartition, placement: Placement) {
+        if placement.instances < self.instances() {
+            self.surplus_until = Some(Instant::now());
+        }
         self.partition.send_if_modified(|known| {
             let differs = (known.id(), known.epoch()) != (partition.id(), partition.epoch());
             if differs {
@@ -299,6 +306,22 @@ impl Running {
             differs
         });
         self.placement.send_if_modified(|known| std::mem::replace(known, placement) != *known);
+    }
+
+    /// Returns whether instances that were removed, or their commands, may still run.
+    pub(super) fn has_surplus(&self) -> bool {
+        self.surplus_until.is_some()
+    }
+
+    /// Notes when the removed instances have ended, and the grace of their commands after that. Called every second.
+    pub(super) fn check_surplus(&mut self, interval: Duration) {
+        let now = Instant::now();
+        let is_left = self.state.instances.load(Ordering::Relaxed) > self.instances();
+        let grace = if self.is_command { STOP_GRACE } else { Duration::ZERO };
+        self.surplus_until = self
+            .surplus_until
+            .map(|at| if is_left { now + interval } else { at })
+            .filter(|at| now < *at + interval + grace);
     }
 
     /// Returns whether the process can go on in this partition with the units that it has started with.

@@ -51,6 +51,7 @@ pub(crate) async fn supervise(mut options: InstanceOptions) {
                 calls.into_iter().map(supervised).collect::<Vec<_>>()
             });
         }
+        options.state_handle.instances.store(instances.len(), std::sync::atomic::Ordering::Relaxed);
         tokio::select! {
             Some(ended) = tasks.join_next() => match ended.unwrap_or_else(|error| Err(error.into())) {
                 Ok(number) => drop(instances.remove(&number)),

@@ -107,15 +107,25 @@ impl Incarnation {
         }
     }
 
-    /// Watches the pools that partitions wait for, and reports what they use.
+    /// Watches the pools of the partitions, and reports what they use.
     pub(super) fn sync_grants(&mut self) {
-        let awaited = self.owned.keys().filter_map(|id| self.awaited_grant(id)?);
-        self.grants.watch(awaited.map(|(pool, _)| pool.clone()).collect());
+        let reported = self.owned.keys().filter_map(|id| self.reported_demand(id)?);
+        self.grants.watch(reported.map(|(pool, _)| pool.clone()).collect());
         let uses = self.grants.leases.reports(|id| {
-            let demand = self.awaited_grant(id)?.map(|(_, demand)| demand.clone());
-            let is_running =
-                self.endings.has(id) || self.running.values().any(|it| it.partition() == *id);
-            Some(Activity { demand, is_running })
+            let demand = self.reported_demand(id)?.map(|(_, demand)| demand.clone());
+            let running = || {
+                let of_network = self.running.values().filter(|it| it.name.network == id.network);
+                of_network.filter(|it| it.partition() == *id)
+            };
+            let is_ending = self.endings.has(id);
+            Some(Activity {
+                demand,
+                is_running: is_ending || running().next().is_some(),
+                has_surplus: is_ending
+                    || running()
+                        .any(|it| it.has_surplus() || !self.directory.is_placed(&it.name, id)),
+                came_with_grant: self.came_with_grant(id),
+            })
         });
         self.grants.report(uses);
     }
@@ -123,16 +133,29 @@ impl Incarnation {
     /// Returns by when a partition's processes must have stopped, if they must.
     fn end_of_grace(&self, id: &PartitionId) -> Option<Instant> {
         let revoked = self.owned.get(id).and_then(|owned| release_by(&owned.partition));
+        if revoked.is_some() || self.came_with_grant(id) {
+            return revoked;
+        }
         let pool = self.awaited_grant(id).flatten().map(|(pool, _)| pool);
-        revoked.or_else(|| self.grants.leases.deadline(id, pool, Instant::now()))
+        self.grants.leases.deadline(id, pool, Instant::now())
+    }
+
+    fn came_with_grant(&self, id: &PartitionId) -> bool {
+        self.owned.get(id).is_some_and(|owned| self.grants.came_with(&owned.partition))
+    }
+
+    /// Like [`Self::awaited_grant`], for the partitions whose use this worker reports.
+    fn reported_demand(&self, id: &PartitionId) -> Option<Option<(&Name, &Resources)>> {
+        if self.came_with_grant(id) {
+            self.directory.pooled_demand(id)
+        } else {
+            self.directory.requirement(id)
+        }
     }
 
     /// Returns the pool whose grant this worker must see before it runs a partition, and its demand. The outer `None` means that
     /// this is not known yet.
     fn awaited_grant(&self, id: &PartitionId) -> Option<Option<(&Name, &Resources)>> {
-        match self.owned.get(id) {
-            Some(owned) if self.grants.came_with(&owned.partition) => Some(None),
-            _ => self.directory.requirement(id),
-        }
+        if self.came_with_grant(id) { Some(None) } else { self.directory.requirement(id) }
     }
 }

@@ -453,6 +453,7 @@ impl Incarnation {
         for (name, running) in &mut self.running {
             crashed.extend(running.has_crashed().then(|| name.network.clone()));
             running.check_for_hot_key(&self.surroundings.flow);
+            running.check_surplus(CHECK_EVERY);
             let unreachable =
                 self.surroundings.flow.with(|flow| flow.unreachable_receiver(running.id));
             let since = running.unreachable_since.unwrap_or_else(Instant::now);

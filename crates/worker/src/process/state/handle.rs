@@ -16,6 +16,8 @@ pub(crate) struct StateHandle {
     pub(crate) hold: CancellationToken,
     /// Cancelled when timers are held and no firing is in flight.
     pub(crate) quiet: CancellationToken,
+    /// How many instances run, including those that are finishing their last message.
+    pub(crate) instances: std::sync::atomic::AtomicUsize,
 }
 
 /// The size of a keyed state.
