@@ -66,7 +66,7 @@ files! {
     "records.js": SCRIPT,
     "replay.js": SCRIPT,
     "routes.js": SCRIPT,
-    "shard-set.js": SCRIPT,
+    "set.js": SCRIPT,
     "states.js": SCRIPT,
     "status.js": SCRIPT,
     "store.js": SCRIPT,

@@ -12,7 +12,7 @@
 //!   the summary of a backup or restore any numbers of records and bytes
 //!   columns                            any width
 //!   ten digits that begin with 17, 18  any others: seconds since 1970
-//!   a line that ends with ...          any rest
+//!   ... in a line                      any words, up to those that end the line
 //!   a last line that is only ...       any further lines
 //!   JSON, and server-sent events       any cluster id, log index and term; revisions as above, except
 //!                                      that a repeated `revision` may have advanced
@@ -34,6 +34,20 @@ enum Sort {
     Process,
     Revision,
     ResumeToken,
+}
+
+/// Removes the last `...` from the words that are told, and what it stands for from those that are shown.
+fn without_ellipsis<'a>(
+    mut told: Vec<&'a str>,
+    mut shown: Vec<&'a str>,
+) -> (Vec<&'a str>, Vec<&'a str>) {
+    if let Some(at) = told.iter().rposition(|word| *word == MORE)
+        && let Some(more) = (shown.len() + 1).checked_sub(told.len())
+    {
+        told.remove(at);
+        shown.drain(at..at + more);
+    }
+    (told, shown)
 }
 
 impl Names {
@@ -61,10 +75,7 @@ impl Names {
             return told.0 == shown.0 && self.same_or_later_revision(told.1, shown.1);
         }
         let (told, shown) = (words(told), words(shown));
-        let (told, shown) = match told.strip_suffix(&["..."]) {
-            Some(told) if shown.len() >= told.len() => (told, &shown[..told.len()]),
-            _ => (&told[..], &shown[..]),
-        };
+        let (told, shown) = without_ellipsis(told, shown);
         let is_status = told.iter().any(|word| is_hash(word));
         let leads = told.get(2).is_some_and(|word| *word == "leads,");
         let is_summary = matches!(told.first(), Some(&("saved" | "restored" | "recovered")));

@@ -12,7 +12,7 @@ import { explainProcess } from "./panel.js";
 import { showPartitions } from "./partitions.js";
 import { pathTable } from "./paths.js";
 import { Records } from "./records.js";
-import { shardSet } from "./shard-set.js";
+import { shardSet } from "./set.js";
 
 /** Networks with more processes are drawn by partition, and those with more partitions are not drawn. */
 const BOXES_MAX = 2_000;

@@ -7,7 +7,7 @@ import { badge, clock, el, facts, pairs, percent, soon, unitNames, update } from
 import { holdTable, readExplanation } from "./explanation.js";
 import { WHOLE_HISTORY, replay, withinHistory } from "./replay.js";
 import { standbyNames } from "./routes.js";
-import { readSet } from "./shard-set.js";
+import { readSet } from "./set.js";
 import { stateLabel } from "./states.js";
 import { readAll } from "./store.js";
 import { optionalTable } from "./table.js";
