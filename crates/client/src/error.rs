@@ -132,6 +132,11 @@ impl Error {
         self.0.details.oldest
     }
 
+    /// Returns the cluster that has refused a write which was meant for another.
+    pub(crate) fn cluster(&self) -> Option<quorate_core::Identity> {
+        self.0.details.cluster
+    }
+
     /// Returns the retry delay that the coordinator requested.
     #[must_use]
     pub fn retry_after(&self) -> Option<Duration> {

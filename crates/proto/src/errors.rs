@@ -5,7 +5,7 @@
 
 use std::{collections::HashMap, fmt, time::Duration};
 
-use quorate_core::{MemberId, Rejection, Revision};
+use quorate_core::{ClusterId, Identity, MemberId, Rejection, RestoreEpoch, Revision};
 use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 
@@ -203,6 +203,8 @@ pub struct ErrorDetails {
     pub leader: Option<MemberId>,
     /// The oldest revision from which a stream can start.
     pub oldest: Option<Revision>,
+    /// The cluster that has refused a write which was meant for another.
+    pub cluster: Option<Identity>,
     /// How long to wait before a retry.
     pub retry_after: Option<Duration>,
     /// The full human-readable description.
@@ -221,6 +223,7 @@ impl ErrorDetails {
             rule: String::new(),
             leader: None,
             oldest: None,
+            cluster: None,
             retry_after: None,
             message: message.into(),
         }
@@ -281,6 +284,9 @@ impl ErrorDetails {
             rule: text("rule").unwrap_or_default(),
             leader: number("leader").map(MemberId),
             oldest: number("oldest").map(Revision),
+            cluster: number("cluster_id").zip(number("restore_epoch")).map(|(id, epoch)| {
+                Identity { cluster_id: ClusterId(id), restore_epoch: RestoreEpoch(epoch) }
+            }),
             retry_after: details.retry_info().and_then(|retry| retry.retry_delay),
             message: status.message().to_owned(),
         })
@@ -302,6 +308,8 @@ impl ErrorDetails {
         add("rule", Some(rule.to_owned()));
         add("leader", self.leader.map(|leader| leader.to_string()));
         add("oldest", self.oldest.map(|oldest| oldest.to_string()));
+        add("cluster_id", self.cluster.map(|it| it.cluster_id.get().to_string()));
+        add("restore_epoch", self.cluster.map(|it| it.restore_epoch.get().to_string()));
 
         let mut details = tonic_types::ErrorDetails::new();
         let reason = self.reason.map(Reason::as_str).unwrap_or_default();

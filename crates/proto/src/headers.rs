@@ -1,9 +1,12 @@
-//! The gRPC headers that carry a message for which a released request or response has no field.
+//! The gRPC headers that carry something for which a released request or response has no field.
 
 use prost::Message;
 use tonic::metadata::{MetadataMap, MetadataValue};
 
 use crate::{ConvertError, v1};
+
+/// The request header in which a client names the cluster that it means, by its id as a decimal number.
+pub const CLUSTER_HEADER: &str = "quorate-cluster";
 
 /// A message that travels in a binary header.
 pub trait InHeader: Message + Default {

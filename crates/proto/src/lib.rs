@@ -32,7 +32,7 @@ pub mod v1 {
 /// A header, and lists that the build derives from the descriptors, for Quorate's own crates.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::headers::InHeader;
+    pub use crate::headers::{CLUSTER_HEADER, InHeader};
 
     /// Returns the response of a coordinator's port for `purpose` to a call that it does not serve. The header of the feature
     /// level tells a client that no proxy has made it up, so that a retry would not help.

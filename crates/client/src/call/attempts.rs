@@ -369,6 +369,9 @@ impl<'a> Attempts<'a> {
         let mark = SentMark::default();
         let channel = MarkingChannel::new(connection.clone(), mark.clone()).until(end);
         let channel = channel.opening(opening.or_else(|| self.options.opening.clone()));
+        // A read needs no such guard: its response names the cluster.
+        let cluster = client.watermark().cluster_id().filter(|_| self.effect == Effect::Write);
+        let channel = channel.meant_for(cluster);
         let sent = exchange.send(carried, channel, client.config().message_bytes_max);
         let result = match self.only.is_some() || self.uses_full_timeout() {
             true => timeout_at(end, sent).await.ok(),
@@ -379,10 +382,18 @@ impl<'a> Attempts<'a> {
         let effect = if mark.is_set() { self.effect } else { Effect::None };
         let header = match result {
             None => return Err(client.channels().timed_out(effect, self.started.elapsed())),
-            Some(Err(status)) => return Err(Error::from_status(&status, effect)),
+            Some(Err(status)) => return Err(self.refused(Error::from_status(&status, effect))),
             Some(Ok(header)) => header,
         };
         self.accept(header, floor, exchange)
+    }
+
+    /// Notes the cluster that has refused a write which was meant for this client's.
+    fn refused(&self, error: Error) -> Error {
+        match error.cluster().map(|other| self.client.watermark().check(other)) {
+            Some(Err(message)) => Error::wrong_cluster(Effect::None, message),
+            _ => error,
+        }
     }
 
     /// Returns the deduplication and audit context of a write, if it has any.

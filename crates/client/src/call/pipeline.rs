@@ -29,6 +29,7 @@ use futures::{StreamExt as _, TryFutureExt as _, stream};
 use http::HeaderValue;
 use parking_lot::Mutex;
 use prost::Message;
+use quorate_core::ClusterId;
 use quorate_platform::task::inherit;
 use quorate_proto::v1::{
     self, pipelined_answer::Answer, pipelined_call::Request as AnyRequest,
@@ -130,6 +131,7 @@ type Queue = (mpsc::Sender<QueuedCall>, Option<Arc<HeaderValue>>);
 struct QueuedCall {
     wrapped: AnyRequest,
     deadline: Instant,
+    cluster: Option<ClusterId>,
     mark: SentMark,
     answer: oneshot::Sender<CallResult>,
 }
@@ -170,6 +172,7 @@ impl Pipeline {
         &self,
         request: M,
         deadline: Instant,
+        cluster: Option<ClusterId>,
         mark: SentMark,
     ) -> Result<Result<M::Answer, Status>, M> {
         let allowed = self.direct.as_ref().map_or(usize::MAX, |it| it.request_bytes_max());
@@ -180,7 +183,7 @@ impl Pipeline {
         }
 
         let (answer, result) = oneshot::channel();
-        let waiting = QueuedCall { wrapped: request.wrap(), deadline, mark, answer };
+        let waiting = QueuedCall { wrapped: request.wrap(), deadline, cluster, mark, answer };
         if let Err(SendError(QueuedCall { wrapped, .. })) = self.queue().send(waiting).await {
             // The stream or its runtime has ended. A unary RPC will surface the cause.
             return M::unwrap_request(wrapped).map_or_else(|| Ok(Err(broken())), Err);
@@ -399,7 +402,7 @@ impl Stream {
         let mut next = first;
         let mut bytes = 0;
         let mut calls = Vec::new();
-        while let Some(QueuedCall { wrapped, deadline, mark, answer }) = next {
+        while let Some(QueuedCall { wrapped, deadline, cluster, mark, answer }) = next {
             // Skip a call whose caller has given up.
             if !answer.is_closed() {
                 self.last_id += 1;
@@ -412,8 +415,12 @@ impl Stream {
                 // On the wire, 0 means that the call names no timeout.
                 let timeout = deadline.saturating_duration_since(now);
                 let timeout_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX).max(1);
-                let call =
-                    v1::PipelinedCall { id: self.last_id, timeout_ms, request: Some(wrapped) };
+                let call = v1::PipelinedCall {
+                    id: self.last_id,
+                    timeout_ms,
+                    cluster_id: cluster.map_or(0, ClusterId::get),
+                    request: Some(wrapped),
+                };
                 bytes += call.encoded_len() + FRAMING_BYTES_MAX;
                 calls.push(call);
             }

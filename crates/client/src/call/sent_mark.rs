@@ -16,6 +16,8 @@ use std::{
 use bytes::Bytes;
 use futures::{FutureExt as _, TryFutureExt as _};
 use http_body::{Frame, SizeHint};
+use quorate_core::ClusterId;
+use quorate_proto::internal::CLUSTER_HEADER;
 use tokio::time::Instant;
 use tonic::{Status, body::Body, codegen::Service};
 
@@ -47,11 +49,13 @@ pub struct MarkingChannel {
     /// The deadline of this call, if it may be pipelined.
     deadline: Option<Instant>,
     opening: Option<Arc<Opening>>,
+    /// The only cluster that may serve this call.
+    cluster: Option<ClusterId>,
 }
 
 impl MarkingChannel {
     pub(crate) fn new(connection: Arc<Connection>, mark: SentMark) -> Self {
-        Self { connection, mark, deadline: None, opening: None }
+        Self { connection, mark, deadline: None, opening: None, cluster: None }
     }
 
     /// Allows the call to be pipelined. The deadline is sent to the coordinator whether or not it
@@ -65,6 +69,11 @@ impl MarkingChannel {
         Self { opening, ..self }
     }
 
+    /// Makes every other cluster refuse the call.
+    pub(crate) fn meant_for(self, cluster: Option<ClusterId>) -> Self {
+        Self { cluster, ..self }
+    }
+
     /// Sends a request on the pipelining stream.
     ///
     /// # Errors
@@ -75,7 +84,12 @@ impl MarkingChannel {
     ) -> Result<Result<tonic::Response<M::Answer>, Status>, tonic::Request<M>> {
         let (Some(deadline), None) = (self.deadline, &self.opening) else { return Err(request) };
         let (metadata, extensions, message) = request.into_parts();
-        match self.connection.pipeline.call(message, deadline, self.mark.clone()).await {
+        match self
+            .connection
+            .pipeline
+            .call(message, deadline, self.cluster, self.mark.clone())
+            .await
+        {
             Ok(answer) => Ok(answer.map(tonic::Response::new)),
             Err(message) => Err(tonic::Request::from_parts(metadata, extensions, message)),
         }
@@ -96,6 +110,9 @@ impl Service<http::Request<Body>> for MarkingChannel {
             let mut timed = tonic::Request::new(());
             timed.set_timeout(deadline.saturating_duration_since(Instant::now()));
             request.headers_mut().extend(timed.into_parts().0.into_headers());
+        }
+        if let Some(cluster) = self.cluster {
+            request.headers_mut().insert(CLUSTER_HEADER, cluster.get().into());
         }
         let mark = self.mark.clone();
         let mut request = request.map(|body| Body::new(MarkedBody { body, mark }));

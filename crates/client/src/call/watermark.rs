@@ -9,16 +9,10 @@ use std::sync::{
 };
 
 use parking_lot::Mutex;
+pub(crate) use quorate_core::Identity;
 use quorate_core::{ClusterId, RestoreEpoch, Revision};
 use quorate_proto::convert::Header;
 use tokio::sync::Notify;
-
-/// A cluster's id and restore epoch.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Identity {
-    pub(crate) cluster_id: ClusterId,
-    pub(crate) restore_epoch: RestoreEpoch,
-}
 
 /// The cluster that a client is bound to, and the highest revision seen from it.
 #[derive(Debug, Default)]

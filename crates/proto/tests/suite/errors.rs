@@ -16,6 +16,7 @@ proptest! {
         rule in ".{0,20}",
         leader in option::of(any::<u64>()),
         oldest in option::of(any::<u64>()),
+        cluster in option::of(any::<(u64, u64)>()),
         delay_ms in option::of(0..100_000_u64),
         message in ".{0,40}",
     ) {
@@ -26,6 +27,10 @@ proptest! {
             rule,
             leader: leader.map(MemberId),
             oldest: oldest.map(Revision),
+            cluster: cluster.map(|(id, epoch)| quorate_core::Identity {
+                cluster_id: quorate_core::ClusterId(id),
+                restore_epoch: quorate_core::RestoreEpoch(epoch),
+            }),
             retry_after: delay_ms.map(Duration::from_millis),
             ..ErrorDetails::new(reason, message)
         };

@@ -28,7 +28,7 @@ impl Pipeline {
     }
 
     pub(crate) async fn send(&self, calls: impl IntoIterator<Item = (u64, Option<Asked>)>) {
-        let call = |(id, request)| v1::PipelinedCall { id, timeout_ms: 0, request };
+        let call = |(id, request)| v1::PipelinedCall { id, timeout_ms: 0, cluster_id: 0, request };
         let calls = calls.into_iter().map(call).collect();
         self.requests.send(v1::PipelineRequest { calls }).await.unwrap();
     }

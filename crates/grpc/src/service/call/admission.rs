@@ -6,7 +6,7 @@ use quorate_replica::{config::Limits, outcome::Freshness};
 use tokio::time::Instant;
 use tonic::Status;
 
-use super::{audit::Audit, connection_limit::ConnectionContext};
+use super::{audit::Audit, connection_limit::ConnectionContext, meant_cluster};
 use crate::{identity::Identity, rpc::deadline};
 
 /// The gRPC health service, which probes call unauthenticated. It reveals only whether this
@@ -33,7 +33,7 @@ impl Admission {
     /// Authenticates the caller.
     ///
     /// # Errors
-    /// Fails if authentication fails.
+    /// Fails if authentication fails, or if the caller means another cluster.
     pub(crate) async fn admit(
         &self,
         other: &ConnectionContext,
@@ -56,6 +56,8 @@ impl Admission {
                 pending_connection.mark_authenticated();
             }
         }
+        meant_cluster::check(meant_cluster::named_in(headers)?, &self.coordinator, deadline)
+            .await?;
         Ok(identity)
     }
 

@@ -9,6 +9,7 @@ pub(crate) mod coalescing;
 pub mod connection_limit;
 pub mod decoding;
 pub(crate) mod dispatch;
+mod meant_cluster;
 pub mod opening;
 pub(crate) mod pipeline;
 pub mod read;

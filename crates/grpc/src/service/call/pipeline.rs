@@ -15,6 +15,7 @@ use futures::{
 };
 use prost::Message as _;
 use quorate_control::activity::{PanicPlace, Panics, panic_message};
+use quorate_core::ClusterId;
 use quorate_proto::{
     ErrorDetails, Reason,
     v1::{self, pipelined_answer::Answer, pipelined_call::Request as Asked},
@@ -24,7 +25,9 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 
-use super::{CallLayer, audit::Audit, caller::Caller, request_memory::Pool, slow::SlowLog};
+use super::{
+    CallLayer, audit::Audit, caller::Caller, meant_cluster, request_memory::Pool, slow::SlowLog,
+};
 use crate::{
     identity::Identity,
     metrics::RpcMetrics,
@@ -202,7 +205,9 @@ async fn answer(
         opening: None,
     };
 
-    let answered = AssertUnwindSafe(ask(&store, call.request, caller)).catch_unwind().await;
+    let answered = AssertUnwindSafe(ask(&store, ClusterId(call.cluster_id), call.request, caller))
+        .catch_unwind()
+        .await;
     let answer = answered.unwrap_or_else(|panic| {
         common.panics.caught(PanicPlace::Call, panic_message(&*panic));
         Err(Status::internal("a bug in this coordinator ended the call"))
@@ -239,7 +244,13 @@ fn path(asked: Option<&Asked>) -> &'static str {
 
 /// Dispatches a call. Each branch is boxed separately, so that a call allocates only the future of
 /// its own kind.
-async fn ask(store: &Store, asked: Option<Asked>, caller: Caller) -> Result<Answer, Status> {
+async fn ask(
+    store: &Store,
+    meant: ClusterId,
+    asked: Option<Asked>,
+    caller: Caller,
+) -> Result<Answer, Status> {
+    meant_cluster::check(meant, store.writer.coordinator(), caller.deadline).await?;
     let bytes = asked.as_ref().map_or(0, Asked::encoded_len);
     caller.trace.with(|record| record.request_bytes = bytes);
     let _reservation = store.pipelines.memory.reserve(&caller.identity, bytes)?;

@@ -238,6 +238,7 @@ fn of_data(all: &mut Requests) {
         "Resource/Request": RequestAllocationRequest { pool: n(), tenant: "unreserved".into(), holder: holder() };
         "Store/Delete": DeleteRequest { selector: selector() };
         "Store/Pipeline": PipelineRequest { calls: vec![v1::PipelinedCall {
+            cluster_id: 0,
             id: 1, timeout_ms: 5_000, request: Some(v1::pipelined_call::Request::Put(put()))
         }] };
         "Store/Put": PutRequest { key: put().key, value: put().value };

@@ -3,7 +3,9 @@
 use std::{fs, time::Duration};
 
 use quorate::{Client, Route};
+use quorate_client::ClientConfig;
 use quorate_core::{Epoch, Name};
+use quorate_proto::Reason;
 use quorate_testkit::internal::{DEADLINE, until_blocking};
 use quorate_worker::{Caller, CallerOptions};
 use tokio::{runtime::Runtime, sync::watch};
@@ -57,6 +59,40 @@ fn worker_commands_register_again_or_exit() {
     let _running = site.serve(1);
     assert!(worker.code().is_some_and(|code| code != 0));
     assert!(worker.stderr().contains("WRONG_CLUSTER"));
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_client_of_the_former_cluster_changes_nothing() {
+    let (site, runtime) = (Site::with_seeds(1), Runtime::new().unwrap());
+    let _entered = runtime.enter();
+    let running = site.serve(1);
+    let idle = site.start("exec quorate worker register --name w --ttl 5m --capacity cpu=0");
+    until_blocking("it is registered", || idle.stdout().contains("registered"));
+    let config = ClientConfig::new([site.client(1)]);
+    let clients = [config.clone(), config.without_exactly_once()]
+        .map(|config| quorate_client::Client::new(config).unwrap());
+    for client in &clients {
+        runtime.block_on(async { client.put("k", "before").await }).unwrap();
+    }
+
+    let _running = go_back(&site, running);
+    let name = Name::new("w").unwrap();
+    for client in &clients {
+        let refusals = runtime.block_on(async {
+            [
+                client.put("k", "pipelined").await.unwrap_err(),
+                client.put("k", "unary ".repeat(20_000)).await.unwrap_err(),
+                client.leave_worker(&name, None).await.unwrap_err(),
+                client.drain_worker(&name).await.unwrap_err(),
+            ]
+        });
+        for refusal in refusals {
+            assert_eq!(refusal.reason(), Some(Reason::WrongCluster), "{refusal}");
+        }
+    }
+    site.succeed("test \"$(quorate kv get k)\" = before");
+    site.succeed("quorate worker list | grep '^w ' | grep -v drain");
 }
 
 #[test]

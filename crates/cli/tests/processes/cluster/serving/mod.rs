@@ -216,8 +216,12 @@ fn an_unread_pipeline_stays_within_memory_and_blocks_no_other_heavy_read() {
     let selector = Some(KeyRange::Prefix(Kind::Entry, "fill/".into()).into());
     let range = v1::RangeRequest { selector, ..Default::default() };
     let request = Some(pipelined_call::Request::Range(range.clone()));
-    let calls =
-        (0..200).map(|id| v1::PipelinedCall { id, timeout_ms: 60_000, request: request.clone() });
+    let calls = (0..200).map(|id| v1::PipelinedCall {
+        id,
+        timeout_ms: 60_000,
+        cluster_id: 0,
+        request: request.clone(),
+    });
     let requests =
         stream::iter([v1::PipelineRequest { calls: calls.collect() }]).chain(stream::pending());
     let client = || StoreServiceClient::new(member.channel(member.client));
