@@ -4,6 +4,12 @@
 //! The calls are made with the generated gRPC clients and without the client library, whose retries
 //! would hide what a test looks for. Must not know how a coordinator works inside.
 
+#![expect(clippy::result_large_err, reason = "tests read the fields of a failure")]
+
+// These only enable features: see Cargo.toml.
+use cargo_metadata as _;
+use protox as _;
+
 pub mod calls;
 pub mod cluster;
 pub mod command;

@@ -29,7 +29,10 @@ pub fn binary() -> Result<PathBuf> {
     }
 
     let this = env::current_exe()?;
-    let output = this.ancestors().skip(1).find(|folder| !folder.ends_with("deps"));
+    // Cargo keeps a binary in the folder of its profile, and a test in `build/PACKAGE/HASH/out` below that.
+    let is_test = this.ancestors().nth(4).is_some_and(|folder| folder.ends_with("build"))
+        && this.parent().is_some_and(|folder| folder.ends_with("out"));
+    let output = this.ancestors().nth(if is_test { 5 } else { 1 });
     let output = output.context("this program is in no folder")?;
     BUILD.get_or_init(|| build(output)).as_ref().map_err(|error| anyhow!("{error:#}"))?;
 

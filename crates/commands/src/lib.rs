@@ -43,7 +43,6 @@ const RUNTIME_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 const PURGE_DELAY_MS: u16 = 25;
 
 /// Runs the command line of this process. Only for the `quorate` binary.
-#[must_use]
 pub fn main() -> ExitCode {
     if let Some(code) = quorate_supervisor::serve_if_guard() {
         return code;

@@ -2,10 +2,7 @@
 //!
 //! Errors are translated last, so that the audit log and the metrics have their real causes.
 
-use std::{
-    convert::Infallible,
-    sync::{Arc, LazyLock},
-};
+use std::sync::{Arc, LazyLock};
 
 use axum::{Router, body::Body, extract::Request, response::Response};
 use http::{HeaderValue, header::AUTHORIZATION};
@@ -92,8 +89,8 @@ pub fn router(
 /// ready.
 async fn translate_call(
     mut request: Request,
-    mut next: impl Service<Request, Response = Response, Error = Infallible>,
-) -> Result<Response, Infallible> {
+    mut next: impl Service<Request, Response = Response, Error = !>,
+) -> Result<Response, !> {
     let (uri, headers) = (request.uri().clone(), request.headers_mut());
     let tokens = [headers.remove("token"), headers.remove(AUTHORIZATION)];
     let token = tokens.into_iter().flatten().find(|it| !it.is_empty());

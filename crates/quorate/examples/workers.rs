@@ -5,7 +5,7 @@
 
 #![expect(clippy::print_stdout, reason = "an example shows what happens")]
 
-use std::{collections::BTreeMap, convert::Infallible, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
 use quorate::{
     Client, Error, Node,
@@ -78,11 +78,7 @@ async fn has_everything(duties: &watch::Sender<Duties>) {
 }
 
 /// Registers a worker, and keeps `duties` current.
-async fn work(
-    client: &Client,
-    name: &Name,
-    duties: &watch::Sender<Duties>,
-) -> Result<Infallible, Error> {
+async fn work(client: &Client, name: &Name, duties: &watch::Sender<Duties>) -> Result<!, Error> {
     let capacity = [(Name::new("licenses")?, 4)].into_iter().collect();
     let profile = WorkerProfile { address: format!("{name}:9000"), capacity, ..Default::default() };
     let mut ownership = client.own_partitions(name, profile, SessionOptions::default());

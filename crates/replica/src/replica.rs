@@ -251,7 +251,6 @@ impl Replica {
     ///
     /// # Errors
     /// [`StartError`].
-    #[must_use]
     pub fn join(&self) -> BoxFuture<'_, Result<Store, StartError>> {
         // A future is compiled where it is polled or boxed. Boxed here, Raft is compiled only once.
         Box::pin(self.start_consensus())
@@ -510,7 +509,6 @@ impl Replica {
 
     /// Stops all components in order; acknowledged writes stay durable. Tasks that do not end in
     /// time are abandoned, and find the storage closed. Idempotent.
-    #[must_use]
     pub fn shutdown(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.stop_and_close())
     }

@@ -164,7 +164,7 @@ fn any_sector(whole: &[u8]) -> Result<Sector<'_>, Fault> {
 
 /// Returns whether any frame was ever written to a journal that has no durability record.
 pub(crate) fn holds_frames(bytes: &[u8]) -> bool {
-    bytes.chunks_exact(SECTOR_BYTES).any(|whole| match any_sector(whole) {
+    bytes.as_chunks::<SECTOR_BYTES>().0.iter().any(|whole| match any_sector(whole) {
         Ok(sector) => sector.sequence > 0,
         Err(fault) => matches!(fault, Fault::Version(_)),
     })

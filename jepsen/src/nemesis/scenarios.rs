@@ -3,7 +3,7 @@
 //! A scenario needs the program's help: a write to disturb, or a request from another copy. It waits a bounded time for that,
 //! and records whether it came. Like any fault, it does only what a real network and real crashes can do.
 
-use std::{cmp::Reverse, convert::Infallible, time::Duration};
+use std::{cmp::Reverse, time::Duration};
 
 use futures::future::join_all;
 use quorate_core::MemberId;
@@ -299,7 +299,7 @@ fn routes_to(only: MemberId, coordinators: &[MemberId]) -> anyhow::Result<Vec<Ro
 }
 
 /// Keeps the writes' session from expiring, as a faster restart or a change of the leader would.
-async fn keep_valid(writes: &[HeldWrite]) -> Infallible {
+async fn keep_valid(writes: &[HeldWrite]) -> ! {
     loop {
         // A failure shows when the writes are delivered.
         drop(timeout(RENEW_EVERY, join_all(writes.iter().map(HeldWrite::renew_session))).await);

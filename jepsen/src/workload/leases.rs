@@ -69,7 +69,7 @@ async fn life(bench: &Bench, tenant: &str, rng: &mut StdRng) -> Option<(Library,
         std::thread::sleep(TTL.mul_f64(rng.random_range(0.5..2.0)));
     }
     // The clock is read first, so a delay cannot extend the belief.
-    while let Some(now) = Some(now_ns()).filter(|_| grant.is_held()) {
+    while let (now, true) = (now_ns(), grant.is_held()) {
         until_ns = Some(now);
         if end <= Instant::now() || fate != 0 && grant.revocation().is_some() {
             break;

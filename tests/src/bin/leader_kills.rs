@@ -49,7 +49,6 @@ async fn run(Arguments { kills, writes, clients }: Arguments) -> Result<ExitCode
     Ok(ExitCode::SUCCESS)
 }
 
-#[expect(clippy::print_stdout, reason = "the result of a program")]
 fn say(line: &str) {
     println!("{line}");
 }

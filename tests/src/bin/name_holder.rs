@@ -2,8 +2,6 @@
 //!
 //! It takes a name through the crate `quorate`, prints `held`, and gives it up at the end of its input.
 
-#![expect(clippy::print_stdout, reason = "the test reads it")]
-
 use clap::{Parser, ValueEnum};
 use quorate::{Client, store::SessionOptions};
 use tokio::task::spawn_blocking;

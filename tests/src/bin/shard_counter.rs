@@ -4,8 +4,6 @@
 //! writes the next count with a fenced write, and prints `SHARD COUNT`. The next owner continues from the state that a
 //! handoff saves, so a count is printed twice if a session or the state in memory is lost. It stops at the end of its input.
 
-#![expect(clippy::print_stdout, reason = "the test reads it")]
-
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use clap::Parser;

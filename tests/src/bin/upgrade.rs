@@ -33,7 +33,6 @@ async fn main() -> ExitCode {
     }
 }
 
-#[expect(clippy::print_stdout, reason = "the result of a program")]
 fn say(line: String) {
     println!("{line}");
 }

@@ -3,8 +3,6 @@
 //! It prints `idle` once all shards are owned, and waits for a line on its input. Then it moves shards one at a time, and prints the
 //! times as JSON. It fails if anything was written while it was idle, or if a shard reaches the wrong worker or has no higher token.
 
-#![expect(clippy::print_stdout, reason = "the benchmark reads it")]
-
 use std::{
     collections::BTreeMap,
     time::{Duration, Instant},

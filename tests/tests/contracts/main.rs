@@ -3,8 +3,6 @@
 //! They run real coordinators in simulated time, with default settings unless a comment says why not.
 //! `QUORATE_SEED` picks another schedule. Only the tests in [`sockets`] use real clocks.
 
-#![expect(clippy::unwrap_used, reason = "a test that fails says where")]
-
 mod allocations;
 mod call;
 mod clients;

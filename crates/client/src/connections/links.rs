@@ -9,7 +9,7 @@
 //! Invariant: whether to report is decided by the stored record, not by what was sent. So a lost or reordered report is
 //! made good.
 
-use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use quorate_core::{
@@ -172,7 +172,7 @@ impl Task {
         }
     }
 
-    async fn follow(&self) -> Infallible {
+    async fn follow(&self) -> ! {
         let filter = Filter {
             kinds: vec![Kind::Link],
             worker: Some(self.worker.clone()),

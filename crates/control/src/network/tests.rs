@@ -2,7 +2,6 @@
 
 use std::{
     collections::BTreeSet,
-    convert::Infallible,
     future::ready,
     sync::{Arc, Mutex},
     time::Duration,
@@ -77,7 +76,7 @@ impl Store {
         &self,
         network: &str,
         spec: NetworkSpec,
-    ) -> Result<AppliedNetwork, ApplyError<Infallible>> {
+    ) -> Result<AppliedNetwork, ApplyError<!>> {
         let read = || ready(Ok(self.view()));
         let propose = |command: Command| ready(Ok(self.commit(&command)));
         apply_network(&planner(Strategies::builtin()), wanted(network, spec), read, propose).await
@@ -115,7 +114,7 @@ fn outcome(applied: &AppliedNetwork) -> (ApplyOutcome, u64) {
     }
 }
 
-fn rejected<T: std::fmt::Debug>(result: Result<T, ApplyError<Infallible>>) -> Rejection {
+fn rejected<T: std::fmt::Debug>(result: Result<T, ApplyError<!>>) -> Rejection {
     match result {
         Err(ApplyError::Rejected(rejection)) => rejection,
         other => panic!("{other:?}"),
@@ -326,9 +325,7 @@ async fn what_breaks_a_rule_is_rejected_before_it_is_proposed() {
 
 /// Applies to a store in which somebody else changes the network right before the first
 /// `interruptions` proposals. Returns also how many proposals there were.
-async fn against(
-    interruptions: usize,
-) -> (Store, usize, Result<AppliedNetwork, ApplyError<Infallible>>) {
+async fn against(interruptions: usize) -> (Store, usize, Result<AppliedNetwork, ApplyError<!>>) {
     let store = Store::new();
     let proposals = Mutex::new(0);
     let read = || ready(Ok(store.view()));
@@ -407,7 +404,7 @@ async fn a_strategy_that_panics_changes_nothing() {
     let store = Store::new();
     let mut strategies = Strategies::builtin();
     strategies.register(Arc::new(Panics)).unwrap();
-    let read = || ready(Ok::<_, Infallible>(store.view()));
+    let read = || ready(Ok::<_, !>(store.view()));
     let propose = |command: Command| ready(Ok(store.commit(&command)));
     let spec = chain(
         3,

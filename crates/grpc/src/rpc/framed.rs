@@ -3,7 +3,7 @@
 //! tonic's encoder keeps the largest buffer that a stream has ever needed until the stream ends, where no budget sees
 //! it. Here each batch of messages has its own buffer, which is freed once it is sent.
 
-use std::{convert::Infallible, sync::Arc, task::Poll};
+use std::{sync::Arc, task::Poll};
 
 use axum::body::Body;
 use bytes::{BufMut as _, BytesMut};
@@ -80,7 +80,7 @@ fn encode<M: Message + 'static>(
             true => end.take().map(Frame::trailers),
             false => Some(Frame::data(batch.freeze())),
         };
-        Poll::Ready(frame.map(Ok::<_, Infallible>))
+        Poll::Ready(frame.map(Ok::<_, !>))
     })))
 }
 

@@ -4,7 +4,6 @@
 
 use std::{
     collections::BTreeSet,
-    convert::Infallible,
     task::{Context, Poll},
     time::Duration,
 };
@@ -79,10 +78,10 @@ impl WatchServer {
 
 impl Service<Request<Body>> for WatchServer {
     type Response = Response<Body>;
-    type Error = Infallible;
-    type Future = BoxFuture<'static, Result<Response<Body>, Infallible>>;
+    type Error = !;
+    type Future = BoxFuture<'static, Result<Response<Body>, !>>;
 
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), !>> {
         Poll::Ready(Ok(()))
     }
 
@@ -115,9 +114,7 @@ fn respond(subscription: Subscription) -> Response<Body> {
         let mut subscription = subscription?;
         Some(match subscription.next().await {
             Ok(frame) => (Ok(http_body::Frame::data(frame)), Some(subscription)),
-            Err(status) => {
-                (Ok::<_, Infallible>(http_body::Frame::trailers(trailers(&status))), None)
-            }
+            Err(status) => (Ok::<_, !>(http_body::Frame::trailers(trailers(&status))), None),
         })
     });
     let mut response = Response::new(Body::new(StreamBody::new(frames)));

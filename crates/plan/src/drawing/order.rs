@@ -78,7 +78,7 @@ fn inversions(numbers: impl Iterator<Item = usize>, limit: usize) -> usize {
         at = number + 1;
         while at <= limit {
             tree[at] += 1;
-            at += at & at.wrapping_neg();
+            at += at.isolate_lowest_one();
         }
     }
     wrong

@@ -63,9 +63,7 @@ impl Descriptors {
     /// Counts a client connection. Returns `None` if `max` or the descriptor budget is reached.
     pub fn client(&self, max: usize) -> Option<Descriptor> {
         let max = max.min(self.clients_max());
-        self.clients
-            .fetch_update(Relaxed, Relaxed, |open| (open < max).then_some(open + 1))
-            .ok()?;
+        self.clients.try_update(Relaxed, Relaxed, |open| (open < max).then_some(open + 1)).ok()?;
         Some(Descriptor(self.clients.clone()))
     }
 

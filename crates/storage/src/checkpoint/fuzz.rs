@@ -1,6 +1,6 @@
 //! Fuzz tests for checkpoint blocks, which are read from disk and from peers.
 
-use std::{convert::Infallible, sync::Arc};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_core::{
@@ -47,7 +47,7 @@ fn blocks() -> Vec<Bytes> {
             described.push(block);
             blocks.push(bytes);
         }
-        Ok::<_, Infallible>(())
+        Ok::<_, !>(())
     });
     taken.unwrap();
     let manifest = Manifest {

@@ -55,7 +55,7 @@ fn slots(disk: &MemoryDisk) -> [Bytes; 2] {
 /// Resizes the input to a whole journal, and recomputes each sector's checksum.
 fn repair(bytes: &mut Vec<u8>) {
     bytes.resize(JOURNAL_BYTES, 0);
-    for sector in bytes.chunks_exact_mut(SECTOR_BYTES) {
+    for sector in bytes.as_chunks_mut::<SECTOR_BYTES>().0 {
         let sum = crc32fast::hash(&sector[4..]);
         sector[..4].copy_from_slice(&sum.to_le_bytes());
     }

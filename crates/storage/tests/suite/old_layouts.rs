@@ -63,7 +63,7 @@ pub(crate) async fn rewrite(disk: Arc<dyn Disk>, executor: Executor, layout: Old
     for slot in &mut slots {
         commits.extend(rewrite_record(slot, layout));
     }
-    for sector in journal.chunks_exact_mut(SECTOR_BYTES) {
+    for sector in journal.as_chunks_mut::<SECTOR_BYTES>().0 {
         let is_first = sector[13..21] != [0; 8] && sector[21..23] == [0; 2];
         if is_first {
             commits.extend(rewrite_record(&mut sector[RECORD_AT..], layout));

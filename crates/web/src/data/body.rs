@@ -95,8 +95,6 @@ impl Bodies {
 
 #[cfg(test)]
 mod tests {
-    use std::convert::Infallible;
-
     use tonic::Code;
 
     use super::*;
@@ -112,7 +110,7 @@ mod tests {
         let receive = async |body| bodies.receive(body, &Identity::default()).await;
         let chunked = |mebibytes| {
             let pieces = std::iter::repeat_n(vec![b' '; 1 << 20], mebibytes);
-            Body::from_stream(futures::stream::iter(pieces).map(Ok::<_, Infallible>))
+            Body::from_stream(futures::stream::iter(pieces).map(Ok::<_, !>))
         };
         let first = receive(chunked(8)).await.unwrap();
         assert_eq!(first.0.len(), bytes_max);

@@ -1,7 +1,7 @@
 //! Streams as server-sent events (SSE), one event per response. An error is sent as a final event
 //! of type `error`.
 
-use std::{convert::Infallible, fmt::Write as _};
+use std::fmt::Write as _;
 
 use axum::{
     body::{Body, Bytes},
@@ -39,7 +39,7 @@ pub(super) fn response(method: Method, body: Body, share: Share) -> Response {
     let events = stream::unfold(Some(reader), |reader| async {
         let mut reader = reader?;
         match reader.next().await {
-            Ok(Some(events)) => Some((Ok::<_, Infallible>(events), Some(reader))),
+            Ok(Some(events)) => Some((Ok::<_, !>(events), Some(reader))),
             Ok(None) => None,
             Err(status) => Some((Ok(error(&status).into()), None)),
         }

@@ -53,7 +53,7 @@ impl Encoding {
         if self == Self::Bytes {
             return bytes.skip_until(b'\n').expect("reading a slice cannot fail");
         }
-        let newline = bytes.chunks_exact(2).position(|unit| unit == self.newline());
+        let newline = bytes.as_chunks::<2>().0.iter().position(|unit| unit == self.newline());
         newline.map_or(bytes.len() / 2, |index| index + 1) * 2
     }
 

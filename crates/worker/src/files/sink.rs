@@ -130,11 +130,11 @@ fn sync(file: &File) -> io::Result<()> {
 }
 
 fn append(mut file: &File, mut length: u64, lines: &[u8]) -> io::Result<()> {
-    let (mut head, mut last) = ([0; 3], [b'\n']);
+    let (mut head, mut last) = ([0; 3], *b"\n");
     let _ = file.read_at(&mut head, 0)?;
     let _ = file.read_at(&mut last, length.saturating_sub(1))?;
     // A crash may have left a torn line, which must not be joined with the next.
-    if last != [b'\n'] {
+    if last != *b"\n" {
         if matches!(head, [0x1f, 0x8b, 8]) || (matches!(head, [0xff, 0xfe, _]) && last == [0]) {
             return Err(io::Error::other("appending would corrupt this gzip or UTF-16 file"));
         }

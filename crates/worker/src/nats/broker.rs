@@ -148,7 +148,7 @@ fn percent_decoded(text: &str) -> String {
         let digits = part.get(..2).filter(|it| !it.starts_with('+'));
         match digits.and_then(|digits| u8::from_str_radix(digits, 16).ok()) {
             Some(byte) => bytes.extend([byte].into_iter().chain(part.bytes().skip(2))),
-            None => bytes.extend([b'%'].into_iter().chain(part.bytes())),
+            None => bytes.extend(std::iter::once(b'%').chain(part.bytes())),
         }
     }
     String::from_utf8_lossy(&bytes).into_owned()

@@ -27,7 +27,7 @@ pub(crate) async fn supervise(mut options: InstanceOptions) {
     let mut placement = options.placement.clone();
     // Dropped immediately for a stateless process, which has no timers.
     let _quiet =
-        Some(options.state_handle.quiet.clone().drop_guard()).filter(|_| options.maker.keeps_state);
+        options.maker.keeps_state.then_some(options.state_handle.quiet.clone().drop_guard());
     tokio::select! {
         () = load(&mut options) => options.context.startup.loaded(),
         () = async { while placement.changed().await.is_ok() {} } => return,

@@ -155,7 +155,6 @@ async fn main() -> Result<ExitCode> {
     Ok(if measured.errors == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-#[expect(clippy::print_stdout, reason = "the result of a program")]
 fn say(line: &str) {
     println!("{line}");
 }

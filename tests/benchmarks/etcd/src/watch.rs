@@ -1,9 +1,6 @@
 //! Deliveries: watchers, each on a stream of its own, follow every write.
 
-use std::{
-    convert::Infallible,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use quorate_etcd_api::{
@@ -76,7 +73,7 @@ pub(crate) async fn event(load: &Load) -> Result<Measured> {
 }
 
 /// Creates idle watches, prints a line, and fails as soon as one receives anything.
-pub(crate) async fn idle(load: &Load) -> Result<Infallible> {
+pub(crate) async fn idle(load: &Load) -> Result<!> {
     let (channels, mut streams) = (connect(load).await?, JoinSet::new());
     let of_key =
         |key| WatchCreateRequest { key: format!("idle/{key}").into(), ..Default::default() };

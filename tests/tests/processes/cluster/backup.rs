@@ -4,6 +4,8 @@
 //! What a state should hold is known from a change stream: a snapshot, then every change.
 //! `QUORATE_BACKUP_RECORDS` says how many records there are (default 20,000; 100,000 in `tests/run --long`).
 
+#![expect(clippy::result_large_err, reason = "tests read the fields of a failure")]
+
 use std::{
     collections::BTreeMap,
     fs,

@@ -33,7 +33,6 @@ struct Rig {
     endpoint: u64,
 }
 
-#[expect(clippy::print_stdout, reason = "the tests print a transcript")]
 impl Rig {
     /// None: the test is skipped.
     async fn start(

@@ -1,6 +1,6 @@
 //! A worker during one session: watches the partitions it owns and releases stopped ones.
 
-use std::{collections::VecDeque, convert::Infallible, time::Duration};
+use std::{collections::VecDeque, time::Duration};
 
 use futures::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use quorate_core::{Filter, Kind, Name, PartitionId, store::mutation::InternalMutation};
@@ -37,7 +37,7 @@ pub(super) struct Incarnation {
     events: VecDeque<OwnershipEvent>,
     suspension: Option<Suspension>,
     /// Ends the sessions of other holders on this machine when they die.
-    pub(super) witness: Option<BoxFuture<'static, Infallible>>,
+    pub(super) witness: Option<BoxFuture<'static, !>>,
     /// A suspension ends only with a lease that lasts beyond this clock reading.
     pub(super) lease_min: Duration,
 }

@@ -9,7 +9,6 @@
 //! - The session has declared the same lock, which the cluster checks. So a file that names another session ends nothing.
 
 use std::{
-    convert::Infallible,
     fs::{self, File},
     io,
     os::unix::fs::FileExt as _,
@@ -143,9 +142,9 @@ impl RunLock {
     }
 
     /// Ends the session of any holder of the client's cluster that dies in this directory from now on.
-    pub async fn witness(&self, client: &Client) -> Infallible {
+    pub async fn witness(&self, client: &Client) -> ! {
         let Some((dir, cluster)) = self.path.parent().zip(client.watermark().cluster_id()) else {
-            return std::future::pending().await;
+            std::future::pending::<!>().await
         };
         witness(dir, cluster, |session, lock| end_dead(client, session, lock)).await
     }

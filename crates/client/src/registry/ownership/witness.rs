@@ -7,7 +7,6 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    convert::Infallible,
     fmt::Display,
     fs,
     path::Path,
@@ -33,7 +32,7 @@ pub async fn witness<F, E>(
     dir: &Path,
     cluster: ClusterId,
     end: impl Fn(SessionId, String) -> F,
-) -> Infallible
+) -> !
 where
     F: Future<Output = Result<(), E>>,
     E: Display,

@@ -1,6 +1,6 @@
 //! Reports whether the command of `pool run` uses its grant, for its pool's idle timeout.
 
-use std::{convert::Infallible, future::pending, time::Duration};
+use std::{future::pending, time::Duration};
 
 use quorate_client::{Client, PoolGrant, Start, WatchOptions, internal::Mirror};
 use quorate_core::{Filter, Key, Kind, Pool, PoolPolicy, RecordValue as _};
@@ -19,7 +19,7 @@ pub(super) async fn follow_policy(
     client: &Client,
     grant: &PoolGrant,
     policy: &watch::Sender<PoolPolicy>,
-) -> Infallible {
+) -> ! {
     let key = Key::pool(&grant.id().pool);
     let filter =
         Filter { kinds: vec![Kind::Pool], key_prefix: key.bytes.clone(), ..Filter::default() };
@@ -46,7 +46,7 @@ pub(super) async fn report_use(
     grant: &PoolGrant,
     mut policy: watch::Receiver<PoolPolicy>,
     supervisor: watch::Receiver<Option<Pid>>,
-) -> Infallible {
+) -> ! {
     let mut ticks = Some(0);
     let mut reported = None;
     loop {
@@ -54,7 +54,7 @@ pub(super) async fn report_use(
         tokio::select! {
             Ok(()) = policy.changed() => continue,
             () = sleep((timeout / 4).clamp(MEASURE_MIN, MEASURE_MAX)), if !timeout.is_zero() => {}
-            else => return pending().await,
+            else => pending::<!>().await,
         }
 
         let processes = (*supervisor.borrow()).and_then(descendants);

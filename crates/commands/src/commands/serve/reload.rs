@@ -4,7 +4,6 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    convert::Infallible,
     fs,
     path::{Path, PathBuf},
 };
@@ -45,7 +44,7 @@ impl Reloader {
         Ok(Self { hangup: signal(SignalKind::hangup())?, file, data_dir, filter, in_effect })
     }
 
-    pub(super) async fn run(mut self, node: &Node) -> Infallible {
+    pub(super) async fn run(mut self, node: &Node) -> ! {
         while self.hangup.recv().await.is_some() {
             node.read_certificates_again().await;
             if let Err(error) = self.reload(node).await {

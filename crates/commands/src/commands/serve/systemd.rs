@@ -1,12 +1,12 @@
 //! Notifications for a unit of `Type=notify`. Source: `sd_notify(3)`.
 
-use std::{convert::Infallible, env, os::unix::net::UnixDatagram};
+use std::{env, os::unix::net::UnixDatagram};
 
 use quorate_node::{Node, internal};
 use quorate_platform::{log, net::unix_address};
 
 /// Reports what the node waits for, until it is ready. So `systemctl restart` returns when the next member may stop.
-pub(super) async fn report_readiness(node: &Node) -> Infallible {
+pub(super) async fn report_readiness(node: &Node) -> ! {
     let report = |pending: &Option<&str>| {
         match pending {
             Some(what) => notify(&format!("STATUS=waiting for {what}")),

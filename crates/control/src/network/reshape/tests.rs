@@ -181,8 +181,8 @@ fn a_plan_on_a_network_that_has_changed_is_stale() {
 #[test]
 fn what_contradicts_is_refused_with_field_and_rule() {
     let lone = state_with(2, |spec| {
-        for at in 0..4 {
-            spec.processes[at].affinity = Some(name("g"));
+        for process in &mut spec.processes[..4] {
+            process.affinity = Some(name("g"));
         }
         spec.processes[4].anti_affinity = Some(name("h"));
         spec.processes[0].anti_affinity = Some(name("h"));

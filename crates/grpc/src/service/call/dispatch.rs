@@ -3,7 +3,6 @@
 //! A general router would parse the path into parameters, and clone and box each layer for every call.
 
 use std::{
-    convert::Infallible,
     sync::Arc,
     task::{Context, Poll},
 };
@@ -16,7 +15,7 @@ use futures::{
 use tonic::{Status, body::Body, server::NamedService};
 use tower::Service;
 
-type Answer = BoxFuture<'static, Result<Response<Body>, Infallible>>;
+type Answer = BoxFuture<'static, Result<Response<Body>, !>>;
 type Handler = Arc<dyn Fn(Request<Body>) -> Answer + Send + Sync>;
 
 /// Services, searched in the order in which they were added. Cheap to clone.
@@ -59,10 +58,10 @@ impl Dispatch {
 
 impl Service<Request> for Dispatch {
     type Response = Response;
-    type Error = Infallible;
+    type Error = !;
     type Future = MapOk<Answer, fn(Response<Body>) -> Response>;
 
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), !>> {
         Poll::Ready(Ok(()))
     }
 

@@ -20,7 +20,6 @@ pub(crate) mod slow;
 pub mod write;
 
 use std::{
-    convert::Infallible,
     panic::AssertUnwindSafe,
     sync::{Arc, LazyLock},
     task::{Context, Poll},
@@ -102,7 +101,7 @@ impl CallLayer {
         timed: &mut Timed<'_>,
     ) -> Response
     where
-        S: Service<Request, Response = Response, Error = Infallible>,
+        S: Service<Request, Response = Response, Error = !>,
     {
         if let Some(refusal) = content_type::refusal(request.headers()) {
             return refusal;
@@ -168,14 +167,14 @@ impl CallLayer {
 
 impl<S> Service<Request> for Called<S>
 where
-    S: Service<Request, Response = Response, Error = Infallible> + Clone + Send + 'static,
+    S: Service<Request, Response = Response, Error = !> + Clone + Send + 'static,
     S::Future: Send,
 {
     type Response = Response;
-    type Error = Infallible;
-    type Future = BoxFuture<'static, Result<Response, Infallible>>;
+    type Error = !;
+    type Future = BoxFuture<'static, Result<Response, !>>;
 
-    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), !>> {
         self.inner.poll_ready(context)
     }
 
@@ -230,7 +229,7 @@ mod tests {
             limits,
             slow,
         };
-        let service = tower::service_fn(move |_| async move { Ok::<_, Infallible>(answer()) });
+        let service = tower::service_fn(move |_| async move { Ok::<_, !>(answer()) });
         let request = Request::builder().header("content-type", "application/grpc");
         (layer.layer(service).call(request.body(Body::empty()).unwrap()).await.unwrap(), panics)
     }
@@ -242,10 +241,9 @@ mod tests {
         assert_eq!(panics.count(PanicPlace::Call), 1);
 
         let stream = || {
-            let stream =
-                futures::stream::poll_fn(|_| -> Poll<Option<Result<String, Infallible>>> {
-                    panic!("a bug")
-                });
+            let stream = futures::stream::poll_fn(|_| -> Poll<Option<Result<String, !>>> {
+                panic!("a bug")
+            });
             Response::new(Body::from_stream(stream))
         };
         let (response, panics) = served(stream).await;

@@ -349,7 +349,7 @@ pub fn too_slow() -> Status {
 
 #[cfg(test)]
 mod tests {
-    use std::{convert::Infallible, net::SocketAddr};
+    use std::net::SocketAddr;
 
     use futures::{StreamExt as _, stream};
     use http_body_util::BodyExt as _;
@@ -386,7 +386,7 @@ mod tests {
     /// A request whose bytes arrive in pieces, and which then stays open.
     fn open(path: &str, bytes: &[u8], piece: usize) -> Request {
         let pieces: Vec<_> = bytes.chunks(piece).map(Bytes::copy_from_slice).collect();
-        let pieces = stream::iter(pieces).chain(stream::pending()).map(Ok::<_, Infallible>);
+        let pieces = stream::iter(pieces).chain(stream::pending()).map(Ok::<_, !>);
         Request::builder().uri(path).body(Body::from_stream(pieces)).unwrap()
     }
 

@@ -11,7 +11,6 @@
 //! `adapted_connection`. One server spans all stages, so calls survive them.
 
 use std::{
-    convert::Infallible,
     sync::{Arc, OnceLock},
     time::Duration,
 };
@@ -168,7 +167,7 @@ impl Startup {
         self: Arc<Self>,
         forming: Routes,
         stop: CancellationToken,
-    ) -> impl Service<Request<Body>, Response = Response<Body>, Error = Infallible, Future: Send> + Clone
+    ) -> impl Service<Request<Body>, Response = Response<Body>, Error = !, Future: Send> + Clone
     {
         // The server clones the service for every call.
         let shared = Arc::new((self, forming.prepare(), stop));

@@ -42,7 +42,6 @@ impl DirectStore {
     }
 
     /// Serves calls while the result is polled. The caller enforces [`Self::request_bytes_max`].
-    #[must_use]
     pub fn pipeline(
         &self,
         requests: BoxStream<'static, v1::PipelineRequest>,

@@ -377,7 +377,7 @@ enum Meanwhile {
 
 /// Writes now and then, through the leader.
 async fn write_on(coordinator: Coordinator) {
-    for count in 0_u64.. {
+    for count in 0..u64::MAX {
         let record = Record::Entry(count.to_string().into());
         let put = Operation::Put { key: Key::entry("busy"), record, return_previous: false };
         let transaction = Transaction { success: vec![put], ..Transaction::default() };

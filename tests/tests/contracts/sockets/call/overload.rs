@@ -1,6 +1,6 @@
 //! The memory for requests is shared fairly between connections.
 
-use std::{convert::Infallible, future::poll_fn};
+use std::future::poll_fn;
 
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
@@ -25,7 +25,7 @@ use crate::{
 /// Announces a put of this size, and sends nothing more.
 async fn begin_put(mut channel: Channel, bytes: u32) {
     let prefix = Bytes::from([&[0][..], &bytes.to_be_bytes()].concat());
-    let body = stream::iter([Ok::<_, Infallible>(prefix)]).chain(stream::pending());
+    let body = stream::iter([Ok::<_, !>(prefix)]).chain(stream::pending());
     let request = Request::post("/quorate.v1.StoreService/Put")
         .header("content-type", "application/grpc")
         .body(Body::new(AxumBody::from_stream(body)));

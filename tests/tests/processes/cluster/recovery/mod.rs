@@ -1,7 +1,5 @@
 //! Recovery after quorum loss, restores and rejoins, with real processes whose data directories are mount points.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking, helpers too")]
-
 mod backups;
 mod leases;
 mod rivals;

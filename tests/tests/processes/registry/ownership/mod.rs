@@ -1,8 +1,6 @@
 //! At most one owner per partition while workers and coordinators are paused, killed and restarted:
 //! real processes, and a checker over what they and the cluster said.
 
-#![expect(clippy::unwrap_used, reason = "a test that fails says where")]
-
 mod coordinators;
 mod fleet;
 mod recorder;
