@@ -1,4 +1,4 @@
-//! A partition's requirement: the part of its [needs](super::needs) that is allocated from the pool of its set or network.
+//! A partition's requirement: the part of its needs that is allocated from the pool of its set or network.
 //!
 //! A requirement derives from the records alone, and a matching allocation may not exist yet. The
 //! leader finds such mismatches and proposes a command, on which apply creates the allocation.
