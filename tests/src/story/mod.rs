@@ -361,7 +361,7 @@ impl Story {
         }
         let until = Instant::now() + DEADLINE;
         while LOOKS.iter().any(|look| told.starts_with(look)) && !told.ends_with("--watch") {
-            let shown = self.type_in(&command)?.rest(until)?;
+            let shown = self.type_in(&command)?.rest(Instant::now() + DEADLINE)?;
             let shown: Vec<_> = shown.iter().map(|line| self.as_told(line)).collect();
             if self.names.same(&step.shown, &shown) {
                 return Ok(());

@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     ledger::StateId,
     links::Sender,
-    role::{GPUS, Role},
+    role::{Role, gpus_of},
     units::GPU,
     world::{SET, TOTALS, TOTALS_SHARDS, Use, World, address, load_of, partition},
 };
@@ -101,7 +101,7 @@ impl Copy {
             named => client.named_shards(named),
         };
         if let Some(host) = self.role.host {
-            set = set.label("host", host).units(GPU, GPUS);
+            set = set.label("host", host).units(GPU, gpus_of(self.role.set));
         }
         set.identity(self.role.name)
     }

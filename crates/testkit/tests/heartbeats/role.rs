@@ -2,8 +2,12 @@
 
 use quorate_core::{Name, fixtures::name};
 
-/// The GPUs of each worker of the connected sets.
-pub(crate) const GPUS: [&str; 3] = ["0", "1", "2"];
+use crate::world::SET;
+
+/// Returns the GPUs of each worker of a set. A host has one worker of each of the connected sets.
+pub(crate) fn gpus_of(set: &str) -> [&'static str; 3] {
+    if set == SET { ["0", "1", "2"] } else { ["3", "4", "5"] }
+}
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Role {

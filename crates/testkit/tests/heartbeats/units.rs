@@ -8,7 +8,7 @@ use quorate::pools::Units;
 use quorate_core::{PartitionId, fixtures::name};
 
 use crate::{
-    role::GPUS,
+    role::gpus_of,
     world::{Finding, SET, Use},
 };
 
@@ -101,7 +101,9 @@ impl UnitOracle {
         let licences = units_of(&used.units, LICENCE);
         let gpus = units_of(&used.units, GPU);
         let all_exist = licences.iter().all(|unit| LICENCES.contains(&unit.as_str()))
-            && gpus.iter().all(|unit| GPUS.contains(&unit.as_str()));
+            && gpus
+                .iter()
+                .all(|unit| gpus_of(used.partition.network.as_str()).contains(&unit.as_str()));
         if used.partition.network.as_str() != SET {
             return all_exist && licences.is_empty() && gpus.len() == 1;
         }

@@ -25,7 +25,7 @@ use crate::{
     calls::Calls,
     ledger::StateId,
     links::Sender,
-    role::{GPUS, Role},
+    role::{Role, gpus_of},
     units::GPU,
     world::{SET, Use, World, address, load_of},
 };
@@ -89,7 +89,7 @@ impl Worker {
         };
         if let Some(host) = role.host {
             request.labels.insert("host".to_owned(), host.to_owned());
-            let gpus = UnitNames { names: GPUS.map(str::to_owned).into() };
+            let gpus = UnitNames { names: gpus_of(role.set).map(str::to_owned).into() };
             let units = [(GPU.to_owned(), gpus)].into();
             request.resources = Some(WorkerResources { units, ..Default::default() });
         }

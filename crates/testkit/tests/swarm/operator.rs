@@ -8,7 +8,8 @@ use std::{
 
 use quorate::Client;
 use quorate_core::{
-    Alert, AlertId, OwnerState, Partition, PartitionId, PartitionStatus, fixtures::name,
+    Alert, AlertId, OwnerState, Partition, PartitionId, PartitionState, PartitionStatus,
+    fixtures::name,
 };
 use quorate_testkit::SimCluster;
 use tokio::time::{Instant, sleep, timeout};
@@ -429,7 +430,10 @@ impl Operator {
         let mut claims = Vec::new();
         for (id, status) in view.state.all_in::<PartitionStatus>(&name(SET)) {
             let is_served = self.copies.iter().any(|it| it.routes(id.index()));
-            if status.state == OwnerState::Serving && !is_served {
+            // A shard whose owner was asked for it is listed as releasing, whatever its status.
+            let is_assigned =
+                view.state.partition(&id).is_some_and(|it| it.state == PartitionState::Assigned);
+            if is_assigned && status.state == OwnerState::Serving && !is_served {
                 claims.push(format!("{id} is listed as serving on {:?}", status.worker));
             }
         }

@@ -112,11 +112,13 @@ impl Broker {
             let parsed = std::fs::read_to_string(path).and_then(|text| options.credentials(&text));
             options = parsed.map_err(|error| format!("{}: {error}", path.display()))?;
         }
+        let mut needs_tls = self.servers.iter().any(ServerAddr::tls_required);
         for path in [&given.ca_file, &given.certificate, &given.key].into_iter().flatten() {
             File::open(path).map_err(|error| format!("{}: {error}", path.display()))?;
-            options = options.require_tls(true);
+            needs_tls = true;
         }
-        Ok(options)
+        // The client library would take the mere presence of `tls_config` as a demand for TLS.
+        Ok(if needs_tls { options.require_tls(true) } else { options.tls_optional() })
     }
 
     /// Reads the TLS settings, which any server may ask for. Without them the client library would

@@ -1,6 +1,6 @@
 //! A network runs only with what its pool has granted, and its processes are told their units.
 
-use std::path::Path;
+use std::{path::Path, sync::Arc, time::Duration};
 
 use quorate_client::{
     Client,
@@ -15,7 +15,7 @@ use quorate_worker::{
     Caller, CallerOptions, Components, Failure, Message, Output, Process, Worker, WorkerEvent,
     WorkerOptions,
 };
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Barrier, mpsc, oneshot};
 
 use crate::{LOOPBACK, name};
 
@@ -25,6 +25,17 @@ struct Train;
 impl Process for Train {
     async fn handle(&mut self, _: &Message, output: &mut Output) -> Result<(), Failure> {
         output.answer([output.units("gpu"), output.units("disk")].concat().join(" "));
+        Ok(())
+    }
+}
+
+/// Meets the test when it begins a message, and again before it ends.
+struct Wait(Arc<Barrier>);
+
+impl Process for Wait {
+    async fn handle(&mut self, _: &Message, _: &mut Output) -> Result<(), Failure> {
+        self.0.wait().await;
+        self.0.wait().await;
         Ok(())
     }
 }
@@ -110,6 +121,40 @@ async fn a_network_starts_with_its_units_once_a_job_has_ended_and_stops_before_t
     assert!(matches!(worker.events.try_recv(), Ok(WorkerEvent::Stopped { .. })));
     drop(second);
     assert_eq!(worker.next().await, "started");
+}
+
+#[tokio::test]
+async fn the_amount_of_a_removed_instance_returns_to_the_pool_when_it_has_stopped() {
+    let cluster = SimCluster::serving(1).await;
+    let client = cluster.program().client();
+    let mut pool = PoolChange::default();
+    pool.capacity.insert(name("seat"), 2);
+    client.pool("seats").create(&pool).await.unwrap();
+    let meeting = Arc::new(Barrier::new(3));
+    let shared = meeting.clone();
+    let components = Components::default().process("wait", move || Wait(shared.clone()));
+    let worker = Worker::new(client.clone(), name("w1"), WorkerOptions::new(LOOPBACK), components);
+    let (_end, ended) = oneshot::channel::<()>();
+    tokio::spawn(worker.run(async { drop(ended.await) }, drop));
+    let scale = async |instances: u32| {
+        let text = format!(
+            "processes = [{{ id = 'wait', component = 'wait', parallelism = {instances}, needs = {{ seat = 1 }} }}]\n[policy]\npool = 'seats'"
+        );
+        let definition = parse_definition(&text, Format::Toml, Path::new("net.toml")).unwrap();
+        client.apply_definition(&name("net"), definition).await.unwrap();
+    };
+    scale(2).await;
+    let caller =
+        Caller::new(&client, &name("net"), &name("wait"), CallerOptions::default()).await.unwrap();
+    let _sent = [caller.send("", "").await.unwrap(), caller.send("", "").await.unwrap()];
+    soon("both instances are busy", meeting.wait()).await;
+
+    scale(1).await;
+    let job = || client.pool("seats").acquire([("seat", 1)]);
+    assert!(job().timeout(Duration::from_secs(3)).await.is_err(), "both instances still run");
+
+    meeting.wait().await;
+    job().timeout(DEADLINE).await.unwrap();
 }
 
 #[tokio::test]

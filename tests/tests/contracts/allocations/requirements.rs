@@ -146,8 +146,10 @@ async fn partitions_are_granted_their_needs_together_once_a_worker_can_take_them
 
     let gone = v1::DeleteNetworkRequest { name: "net".into(), ..Default::default() };
     networks.delete(gone).await.unwrap();
-    let state = one.view().state.clone();
-    assert_eq!((counts(&state), state.pool_use(&name("p"))), ((0, 0), None));
+    assert_eq!(counts(&one.view().state), (4, 0), "the worker still runs the partitions");
+    let id = one.view().state.worker(&name("w")).unwrap().session.unwrap();
+    crate::commands::done(one, Command::CloseSession { id }).await;
+    until_state(one, |state| counts(state) == (0, 0) && state.pool_use(&name("p")).is_none()).await;
     pools.delete_pool(delete()).await.unwrap();
     cluster.shutdown().await;
 }

@@ -83,7 +83,13 @@ fn released_deadlines_pass() -> Result<()> {
         until_ok(|| {
             expect(&member, "kv list code/", ["key"], "code/century, code/renewed")?;
             expect(&member, "allocation list", ["tenant", "state"], "train granted, try waiting")?;
-            expect(&member, "partition holds --network stock", ["policy", "worker"], "pin s1")
+            // The other partition has no owner, since no worker runs.
+            expect(
+                &member,
+                "partition holds --network stock",
+                ["policy", "worker"],
+                "pin s1, worker (missing)",
+            )
         })?;
         expect(&member, "worker cordons", ["name"], "s3")?;
     }

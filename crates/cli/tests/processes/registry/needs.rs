@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use super::shards::{http_address, post_to};
 use crate::harness::{Cluster, Ran};
 
-/// A worker of the set `in` with one GPU, which releases at once. It reports the load 900 for `in/hot`, and 50 for other shards.
+/// A worker of the set `in` that releases at once. Worker `wN` has GPU N. It reports the load 900 for `in/hot`, and 50 for other shards.
 struct Worker {
     stops: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
@@ -23,7 +23,7 @@ struct Worker {
 impl Worker {
     fn start(cluster: &Cluster, name: &str, host: &str) -> Self {
         let mut request = json!({
-            "set": "in", "name": name, "labels": {"host": host}, "resources": {"gpu": ["0"]},
+            "set": "in", "name": name, "labels": {"host": host}, "resources": {"gpu": [&name[1..]]},
         });
         let address = http_address(cluster).to_owned();
         let stops = Arc::new(AtomicBool::new(false));
@@ -91,8 +91,8 @@ fn needs_and_connections_are_declared_changed_and_shown() {
     assert!(changed.starts_with("~ in/a\n"), "{changed}");
     let _worker = Worker::start(&cluster, "w1", "m7");
     until_blocking("the shard is granted", || !shard(&cluster, "a")["owner"].is_null());
-    assert_eq!(shard(&cluster, "a")["units"], json!({"gpu": ["0"], "licence": ["l1"]}));
-    assert_eq!(cluster.json(&["worker", "list"])[0]["units"], json!({"gpu": ["0"]}));
+    assert_eq!(shard(&cluster, "a")["units"], json!({"gpu": ["1"], "licence": ["l1"]}));
+    assert_eq!(cluster.json(&["worker", "list"])[0]["units"], json!({"gpu": ["1"]}));
     text("shards add in b");
     until_blocking("the wait is explained", || {
         shard(&cluster, "b")["hold"].as_str().is_some_and(|hold| hold.contains("pool licences"))
@@ -109,7 +109,7 @@ fn needs_and_connections_are_declared_changed_and_shown() {
     let shown = text("shards get in --wide");
     for part in [
         "pool=licences needs licence=1\nsends to: totals\n",
-        "gpu=[0],licence=[l1]",
+        "gpu=[1],licence=[l1]",
         "needs gpu=1 requires host=m7; sends to totals/1",
     ] {
         assert!(shown.contains(part), "{part:?} in {shown}");

@@ -413,7 +413,7 @@ impl Holder {
             if waited >= limit || self.lifecycle.is_stopping() {
                 return Err(error);
             } else if self.log.is_due() {
-                log::warn!(%worker, %error, gives_up_in = ?limit - waited, "the name is taken, by a crashed run or by another process; waiting for its session to expire");
+                log::warn!(%worker, %error, gives_up_in = ?limit - waited, "the name or a unit is taken, by a crashed run or by another process; waiting for its session to expire");
             }
             return Ok(());
         }

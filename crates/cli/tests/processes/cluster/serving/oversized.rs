@@ -104,11 +104,10 @@ impl Member {
 
 /// Returns the sizes for a target as protobuf and as JSON. They fill the size limit of its method.
 fn sizes(target: &Target) -> (usize, usize) {
-    let is_network =
-        ["NetworkService", "DefinitionService"].map(|it| target.grpc_path.contains(it));
+    let large = ["NetworkService", "DefinitionService", "AddShards", "RemoveShards", "SyncShards"];
     if target.is_etcd {
         (3 * MIB / 2, 2 * MIB)
-    } else if is_network.contains(&true) {
+    } else if large.iter().any(|it| target.grpc_path.contains(it)) {
         (31 * MIB, 31 * MIB)
     } else {
         (4 * MIB - 100, 8 * MIB)
