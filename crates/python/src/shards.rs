@@ -22,8 +22,10 @@ use crate::{
     client::seconds,
     error::CallError,
     face::{CallAdapter, wait},
+    pools::{UnitNames, unit_names},
     record::Record,
     runtime::InRuntime,
+    shard_sets::{Amounts, Labels},
     state::State,
     text::Text,
     transaction::Transaction,
@@ -74,6 +76,36 @@ pub(crate) struct Shard {
     shard: InRuntime<(quorate::Shard, Mutex<Option<ShardGuard>>)>,
 }
 
+/// The owner of a shard in one epoch. See `Router.peer`.
+#[pyclass(frozen, eq, module = "quorate")]
+#[derive(PartialEq)]
+pub(crate) struct Peer(quorate::Peer);
+
+#[pymethods]
+impl Peer {
+    /// The shard, such as `totals/3`.
+    #[getter]
+    fn partition(&self) -> String {
+        self.0.partition().to_string()
+    }
+
+    /// The address that the owner has registered.
+    #[getter]
+    fn address(&self) -> &str {
+        self.0.address()
+    }
+
+    /// The owner's fencing token.
+    #[getter]
+    fn token(&self) -> i64 {
+        self.0.epoch().token()
+    }
+
+    fn __repr__(&self) -> String {
+        format!("Peer({} at {}, token {})", self.partition(), self.address(), self.token())
+    }
+}
+
 /// A shard that is about to move here.
 #[pyclass(frozen, module = "quorate")]
 pub(crate) struct WarmUp {
@@ -118,10 +150,40 @@ pub(crate) struct ShardOptions {
     pub(crate) has_task: bool,
     resizable: bool,
     pub(crate) standbys: Option<u32>,
+    labels: Labels,
+    amounts: Amounts,
+    units: UnitNames,
+    needs: Amounts,
+    requires: Labels,
+    pool: Option<String>,
+    tenant: Option<String>,
 }
 
 impl ShardOptions {
-    pub(crate) fn apply(self, set: ShardSet) -> PyResult<ShardSet> {
+    pub(crate) fn apply(self, mut set: ShardSet) -> PyResult<ShardSet> {
+        for (name, value) in self.labels {
+            set = set.label(name, value);
+        }
+        for (resource, amount) in self.amounts {
+            set = set.resource(&resource, amount);
+        }
+        for (resource, units) in self.units {
+            set = set.units(&resource, units);
+        }
+
+        for (resource, amount) in self.needs {
+            set = set.needs(&resource, amount);
+        }
+        for (name, value) in self.requires {
+            set = set.requires(name, value);
+        }
+        if let Some(pool) = &self.pool {
+            set = set.pool(pool);
+        }
+        if let Some(tenant) = &self.tenant {
+            set = set.tenant(tenant);
+        }
+
         let duration = |value: Option<f64>| value.map(seconds).transpose();
         let set = set.handoff_timeout(seconds(self.handoff_timeout)?);
         let set =
@@ -218,6 +280,11 @@ impl Shard {
         self.shard.0.lineage()
     }
 
+    #[getter]
+    fn units(&self) -> UnitNames {
+        unit_names(self.shard.0.all_units())
+    }
+
     fn contains(&self, key: Text) -> bool {
         self.shard.0.contains(key.0)
     }
@@ -273,6 +340,14 @@ impl Shard {
         self.shard.checked().map(|(shard, _)| shard.report_load(load))
     }
 
+    fn report_up(&self, peer: &Peer) -> PyResult<()> {
+        self.shard.checked().map(|(shard, _)| shard.report_up(&peer.0))
+    }
+
+    fn report_broken(&self, peer: &Peer, error: &str) -> PyResult<()> {
+        self.shard.checked().map(|(shard, _)| shard.report_broken(&peer.0, error))
+    }
+
     fn release(&self) {
         if let Ok((_, guard)) = self.shard.checked() {
             guard.lock().take();
@@ -295,6 +370,15 @@ impl Router {
 
     fn try_route(&self, key: Text) -> PyResult<Option<Routed>> {
         Ok(self.router.checked()?.try_route(key.0).map(|route| routed(route, self.face)))
+    }
+
+    fn try_peer(&self, key: Text) -> PyResult<Option<Peer>> {
+        Ok(self.router.checked()?.try_peer(key.0).map(Peer))
+    }
+
+    fn peer(&self, py: Python<'_>, key: Text) -> PyResult<Py<PyAny>> {
+        let router = self.router.checked()?.clone();
+        self.face.run(py, async move { Ok(Peer(router.peer(key.0).await?)) })
     }
 
     fn guard(&self, id: NumberOrName) -> PyResult<Option<Shard>> {

@@ -13,7 +13,6 @@ use quorate_proto::{
     ConvertError, Reason, sort_by_id,
     v1::{self, list_page_request, list_page_response, list_service_client::ListServiceClient},
 };
-use tokio::time::Instant;
 use tonic::Status;
 
 use super::{Call, Carried, Operation, Response, Safety, snapshot_read};
@@ -138,9 +137,9 @@ impl<O: Operation<Answer: Paged<O::Request>>, const IS_FIRST: bool> Operation
 
 /// Reads a whole list within the call's timeout.
 pub(crate) async fn whole<O: Operation<Answer: Paged<O::Request>>>(
-    mut call: Call<O>,
+    call: Call<O>,
 ) -> Result<Response<O::Output>, Error> {
-    call.options.started = Some(Instant::now());
+    let call = call.started_now();
     match at_one_revision(&call, usize::MAX).await? {
         Some(response) => Ok(response),
         None => call.run().await,

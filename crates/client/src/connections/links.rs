@@ -9,7 +9,7 @@
 //! Invariant: whether to report is decided by the stored record, not by what was sent. So a lost or reordered report is
 //! made good.
 
-use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use quorate_core::{
@@ -43,6 +43,7 @@ const RARELY: Duration = Duration::from_secs(10);
 impl Client {
     /// Reports what the worker of `session` observes of its links, at most 1,000 at a time. A report covers all connections
     /// on its link. Follow the links with a watch by worker for [`Kind::Link`], and repeat a report until its record shows it.
+    /// Returns why reports were skipped.
     pub fn report_links(
         &self,
         session: impl Into<SessionId>,
@@ -62,7 +63,7 @@ pub struct ReportLinks {
 impl Write for ReportLinks {}
 
 impl Operation for ReportLinks {
-    type Output = ();
+    type Output = Vec<String>;
     rpc!(Repeatable, holder_service_client::HolderServiceClient.report_links(ReportLinksRequest) -> HolderResponse);
 
     fn request(&self, carried: Carried) -> Self::Request {
@@ -72,8 +73,8 @@ impl Operation for ReportLinks {
         request
     }
 
-    fn read(&self, _answer: Self::Answer) -> Result<(), ConvertError> {
-        Ok(())
+    fn read(&self, answer: Self::Answer) -> Result<Vec<String>, ConvertError> {
+        Ok(answer.skipped)
     }
 }
 
@@ -171,7 +172,7 @@ impl Task {
         }
     }
 
-    async fn follow(&self) -> Infallible {
+    async fn follow(&self) -> ! {
         let filter = Filter {
             kinds: vec![Kind::Link],
             worker: Some(self.worker.clone()),

@@ -16,6 +16,7 @@ use quorate_proto::{
     convert::{
         connection::read_with_status,
         name,
+        needs::read_units,
         record::{keyed_record, keyed_revisions, resources},
     },
     v1,
@@ -43,6 +44,8 @@ pub(super) fn message(message: &DynamicMessage) -> Result<Value, ConvertError> {
             return Ok(format!("{}.{}", id.restore, id.revision).into());
         }
         Shape::Amounts => return field(message, "amounts"),
+        Shape::Names => return field(message, "names"),
+        Shape::AmountsOrNames => return amounts_or_names(message),
         Shape::Document => {
             let document = serde_json::from_str(&typed::<v1::NetworkOptions>(message)?.json);
             return document.map_err(|error| ConvertError::new("", error.to_string()));
@@ -60,6 +63,13 @@ pub(super) fn message(message: &DynamicMessage) -> Result<Value, ConvertError> {
         "OwnedShard" => owned_shard(message),
         _ => fields(message),
     }
+}
+
+fn amounts_or_names(message: &DynamicMessage) -> Result<Value, ConvertError> {
+    let resources: v1::WorkerResources = typed(message)?;
+    let amounts = resources.amounts.into_iter().map(|(name, amount)| (name, json!(amount)));
+    let units = resources.units.into_iter().map(|(name, units)| (name, json!(units.names)));
+    Ok(amounts.chain(units).collect::<Object>().into())
 }
 
 /// A shard has either a name or a number, and 0 would look like a number.
@@ -256,7 +266,8 @@ fn worker(summary: v1::WorkerSummary) -> Result<Value, ConvertError> {
     let name = name(&key.text(), "worker")?;
     let fields = match &record.value {
         Record::Worker(worker) => {
-            json!(WorkerRow::new(&name, worker, summary.load_ppm, summary.partitions))
+            let row = WorkerRow::new(&name, worker, summary.load_ppm, summary.partitions);
+            json!(WorkerRow { units: read_units(summary.units, "units")?, ..row })
         }
         other => record_value(&key, other),
     };

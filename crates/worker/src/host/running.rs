@@ -14,10 +14,7 @@ use quorate_client::{Client, OwnedPartition};
 use quorate_core::{
     PartitionId, SessionId,
     internal::timing::QUICK_MS,
-    internal::{
-        Shard,
-        lease::{Units, command_variables},
-    },
+    internal::{Shard, lease::Units},
 };
 use tokio::{
     sync::watch,
@@ -83,7 +80,7 @@ impl WorkerContext {
             tasks: TaskTracker::new(),
             session_ttl: self.session_ttl,
             groups: self.groups.clone(),
-            units: command_variables(units).into(),
+            units: Arc::new(units.clone()),
             secret_variables: self.secret_variables.clone(),
             kill_at,
             message_bytes_max: self.limits.emitted_bytes_max(),
@@ -209,7 +206,7 @@ pub(super) struct Running {
     started_at: Instant,
     /// Overrides when its commands are killed after a stop.
     pub(super) kill_at: watch::Sender<Option<Instant>>,
-    /// Until when the commands of instances that were removed may run.
+    /// Since when no instance that was removed runs any more. Its command may, for its grace.
     surplus_until: Option<Instant>,
     /// The key of most queued messages, and the number of consecutive checks that found it.
     hot_key: Option<(Bytes, u32)>,
@@ -318,12 +315,18 @@ impl Running {
 
     /// Notes when the removed instances have ended, and the grace of their commands after that. Called every second.
     pub(super) fn check_surplus(&mut self, interval: Duration) {
-        let (now, is_left) =
-            (Instant::now(), self.state.instances.load(Ordering::Relaxed) > self.instances());
+        let now = Instant::now();
+        let is_left = self.state.instances.load(Ordering::Relaxed) > self.instances();
+        let grace = if self.is_command { STOP_GRACE } else { Duration::ZERO };
         self.surplus_until = self
             .surplus_until
             .map(|at| if is_left { now + interval } else { at })
-            .filter(|at| now < *at + interval + STOP_GRACE);
+            .filter(|at| now < *at + interval + grace);
+    }
+
+    /// Returns whether the process can go on in this partition with the units that it has started with.
+    pub(super) fn has_units_of(&self, partition: &OwnedPartition) -> bool {
+        self.partition.borrow().all_units() == partition.all_units()
     }
 
     pub(super) fn partition(&self) -> PartitionId {

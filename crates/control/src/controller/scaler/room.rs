@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, fmt};
 
 use quorate_core::{
-    AllocationState, Key, Kind, Name, PartitionId, Pool, Record, RecordValue as _, Resources,
-    State, Worker, internal::lease::units_of,
+    AllocationState, Kind, Name, PartitionId, Pool, Record, Requirement, Resources, State, Worker,
+    internal::lease::units_of,
 };
 
 /// A provider of the resources that additional instances need.
@@ -12,8 +12,10 @@ use quorate_core::{
 pub(super) enum Source {
     /// A worker. Resources that it does not declare are unlimited.
     Worker(Name),
-    /// A pool. Resources that it does not list are unavailable.
+    /// A pool. Resources that it does not list come from the worker.
     Pool(Name),
+    /// The named units of a pool, whose number cannot change while a partition runs.
+    Units(Name),
     /// A pool and one of its tenants, which may have a limit.
     Tenant(Name, Name),
     /// A pool that has not yet granted the resources of the instances already running.
@@ -32,7 +34,9 @@ impl fmt::Display for Shortage {
         let resource = &self.resource;
         match &self.source {
             Source::Worker(_) => write!(out, "its worker has enough {resource}"),
-            Source::Pool(pool) => write!(out, "pool {pool} has enough {resource}"),
+            Source::Pool(pool) | Source::Units(pool) => {
+                write!(out, "pool {pool} has enough {resource}")
+            }
             Source::Tenant(pool, tenant) => {
                 write!(out, "tenant {tenant} may have enough {resource} of pool {pool}")
             }
@@ -91,8 +95,8 @@ impl SpareCapacity {
             for (resource, need) in needs.iter().filter(|(_, need)| *need > 0) {
                 let left = self.0.get(source).and_then(|left| left.get(resource).copied());
                 let left = match source {
-                    Source::Worker(_) | Source::Tenant(..) => left.unwrap_or(i128::MAX),
-                    Source::Pool(_) | Source::Owing(_) => left.unwrap_or(0),
+                    Source::Owing(_) => 0,
+                    _ => left.unwrap_or(i128::MAX),
                 };
                 let fits = (left / i128::from(need)).max(0);
                 let fits = u32::try_from(fits).unwrap_or(u32::MAX);
@@ -116,9 +120,7 @@ fn add_pool(all: &mut BTreeMap<Source, Left>, state: &State, name: Name, pool: &
     let is_held = has_starving(state, &name, pool);
     let left = |(resource, has): (&Name, u64)| {
         let granted = in_use.map(|in_use| in_use.granted.get(resource));
-        // A lease keeps its units.
-        let has_units = units_of(state, &name).is_some_and(|it| it.contains_key(resource));
-        (resource.clone(), if is_held || has_units { 0 } else { less(has, granted) })
+        (resource.clone(), if is_held { 0 } else { less(has, granted) })
     };
     let left = pool.capacity.iter().map(left).collect();
     for (tenant, it) in &pool.tenants {
@@ -129,6 +131,8 @@ fn add_pool(all: &mut BTreeMap<Source, Left>, state: &State, name: Name, pool: &
         let left = it.limit.iter().map(left).collect();
         all.insert(Source::Tenant(name.clone(), tenant.clone()), left);
     }
+    let named = units_of(state, &name).into_iter().flat_map(|units| units.keys());
+    all.insert(Source::Units(name.clone()), named.map(|resource| (resource.clone(), 0)).collect());
     all.insert(Source::Pool(name), left);
 }
 
@@ -149,16 +153,14 @@ fn has_starving(state: &State, name: &Name, pool: &Pool) -> bool {
 /// Returns the sources that must have capacity for more instances in a partition.
 pub(super) fn sources(state: &State, partition: &PartitionId, owner: Option<&Name>) -> Vec<Source> {
     let mut sources: Vec<Source> = owner.cloned().map(Source::Worker).into_iter().collect();
-    let network = state.get(&Key::network(&partition.network));
-    let network = network.and_then(|it| quorate_core::Network::of(&it.value));
-    let from = network.and_then(|network| network.spec.policy.source());
-    if let Some((pool, tenant)) = from {
+    if let Some(Requirement { pool, tenant, .. }) = state.requirement(partition) {
         let mut required = state.required_by(partition).filter_map(|id| state.allocation(id));
         if required.any(|it| matches!(it.state, AllocationState::Granted(_))) {
             sources.push(Source::Pool(pool.clone()));
-            sources.push(Source::Tenant(pool.clone(), tenant.clone()));
+            sources.push(Source::Units(pool.clone()));
+            sources.push(Source::Tenant(pool, tenant));
         } else {
-            sources.push(Source::Owing(pool.clone()));
+            sources.push(Source::Owing(pool));
         }
     }
     sources

@@ -237,6 +237,8 @@ fn is_subject_to_quotas(command: &Command) -> bool {
         | Command::OpenSessionOnce { .. }
         | Command::OpenProtectedSession { .. }
         | Command::RegisterWorker(_)
+        | Command::RegisterWithUnits(..)
+        | Command::Link(crate::connections::link::LinkCommand::Connect(_))
         | Command::PutPool { .. }
         | Command::RequestAllocation(_)
         | Command::Pool(
@@ -251,7 +253,10 @@ fn is_subject_to_quotas(command: &Command) -> bool {
         | Command::SetAccess(_) => true,
         Command::Policy(PolicyCommand::Resize(..) | PolicyCommand::Configure(..)) => true,
         Command::Set(
-            SetCommand::Create { .. } | SetCommand::Change { .. } | SetCommand::Sync { .. },
+            SetCommand::Create { .. }
+            | SetCommand::Change { .. }
+            | SetCommand::Sync { .. }
+            | SetCommand::Add { .. },
         ) => true,
         Command::DeleteNetwork { .. }
         | Command::Set(SetCommand::Delete(_) | SetCommand::Convert(_))
@@ -264,7 +269,10 @@ fn is_subject_to_quotas(command: &Command) -> bool {
         | Command::RecordAction(_)
         | Command::Switch { .. }
         | Command::Pool(
-            PoolCommand::Report(..) | PoolCommand::Restore(_) | PoolCommand::Enforce(_),
+            PoolCommand::Report(..)
+            | PoolCommand::Restore(_)
+            | PoolCommand::Enforce(_)
+            | PoolCommand::Return(_),
         )
         | Command::DrainWorker { .. }
         | Command::LeaveWorker { .. }

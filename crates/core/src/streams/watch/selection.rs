@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    changed_rows::ChangedRows,
+    changed_rows::{ChangedRows, SET_PATHS},
     deletions::missed_nothing,
     family,
     rows::Rows,
@@ -89,6 +89,15 @@ impl Selection {
             || self.filter.kinds.contains(&Kind::Grant)
     }
 
+    /// Returns whether it has the statuses of the allocations that its viewer's sessions hold. A partition's grant passes between
+    /// sessions while its status stays as it is, so the allocation's change moves the status into or out of the view.
+    pub(super) fn lists_own_statuses(&self) -> bool {
+        let kinds = &self.filter.kinds;
+        self.viewer.is_some()
+            && self.filter.is_listing()
+            && (kinds.is_empty() || kinds.contains(&Kind::AllocationStatus))
+    }
+
     /// Returns the resolved filter.
     #[must_use]
     pub fn filter(&self) -> &Filter {
@@ -133,6 +142,11 @@ impl Selection {
             (None, Some(partition)) => Some(partition.to_string()),
             (None, None) => {
                 topic.ranges = self.filter.ranges().collect();
+                let allocations =
+                    KeyRange::Prefix(Kind::Allocation, self.filter.key_prefix.clone());
+                if self.lists_own_statuses() && !topic.ranges.contains(&allocations) {
+                    topic.ranges.push(allocations);
+                }
                 network.as_ref().filter(|_| !self.related.is_empty()).map(within)
             }
         };
@@ -144,10 +158,13 @@ impl Selection {
             }
         }
         topic.subjects.extend(self.views().map(|view| ChangedRows::subject_of(view, &self.filter)));
+        if self.filter.kinds.contains(&Kind::Path) {
+            topic.subjects.push(Subject::new(Facet::Rows(View::Paths), SET_PATHS));
+        }
         topic
     }
 
-    /// Returns disjoint ranges that hold all selected records of a state, in key order.
+    /// Returns disjoint ranges that hold all selected records of a state, in key order. The paths of sets are in none.
     #[must_use]
     pub fn snapshot_ranges(&self, state: &State) -> Vec<KeyRange> {
         let Filter { network, partition, worker, .. } = &self.filter;
@@ -190,6 +207,11 @@ impl Selection {
             || (missed_nothing(state, self.dependencies().into_values(), from)
                 && missed_nothing(
                     state,
+                    Rows::new(state, &self.filter, None).set_inputs(from),
+                    from,
+                )
+                && missed_nothing(
+                    state,
                     self.lookups(state, from),
                     from.max(state.history.first_of(Kind::Session)),
                 ))
@@ -213,7 +235,9 @@ impl Selection {
     fn ranges(&self) -> BTreeMap<Kind, KeyRange> {
         let own =
             self.filter.ranges().filter_map(|range| match (&self.filter.worker, range.kind()) {
-                (None, _) | (_, Kind::Partition | Kind::Link | Kind::Replicas) => Some(range),
+                (None, _) | (_, Kind::Partition | Kind::Link | Kind::Replicas | Kind::Holding) => {
+                    Some(range)
+                }
                 (Some(worker), Kind::Worker) => Some(KeyRange::Single(Key::worker(worker))),
                 _ => None,
             });
@@ -229,7 +253,10 @@ impl Selection {
             ranges.insert(Kind::Partition, KeyRange::all(Kind::Partition));
         }
         let has = |kind| self.related.contains(&kind);
-        if has(Kind::AllocationStatus) || (has(Kind::Allocation) && has(Kind::Load)) {
+        if has(Kind::AllocationStatus)
+            || self.lists_own_statuses()
+            || (has(Kind::Allocation) && has(Kind::Load))
+        {
             ranges.insert(Kind::Allocation, KeyRange::all(Kind::Allocation));
         }
         for input in self.views().flat_map(|it| it.triggers(&self.filter)) {
@@ -265,6 +292,9 @@ impl Selection {
         for key in owned.chain(state.expected_at(worker)) {
             if let Some(id) = key.as_partition().filter(|_| !self.related.is_empty()) {
                 keys.extend(family::dependents(state, &id, state.revision));
+            }
+            if key.kind == Kind::Partition {
+                keys.insert(Key { kind: Kind::Holding, bytes: key.bytes.clone() });
             }
             keys.insert(key.clone());
         }

@@ -1,29 +1,29 @@
 //! Describes what the ownership policies do to each partition, for operators.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
-    Key, LinkId, Name, OwnerState, Partition, PartitionId, PartitionState, Replicas, State, Worker,
+    Key, Name, OwnerState, Partition, PartitionId, PartitionState, Replicas, State, Worker,
     dataflow::definition::OwnershipOptions,
     internal::{
-        link::Trust,
-        owned_by,
+        needs::holding_of,
         policy::{
             PROBATION_CRASHES, PartitionFacts, Purpose, is_served, of_partitions, ownership_options,
         },
         replicas::{self, is_replicated, promotable},
         status,
         timing::{AVOID_MS, MEMORY_MS, PATIENCE_MS, WAIT_MS_MAX},
+        unsettled,
     },
 };
 
+use super::unowned::{Missing, Unowned};
 use crate::cluster::{
     holds::{Cause, Held, Holds},
     moves::{
         gate::Blocked,
         operations::{Operation, Step, may_have_operations, operations},
     },
-    placement::links::AvoidedLinks,
     view::ClusterView,
 };
 
@@ -73,10 +73,21 @@ pub fn describe_holds(
         add(id, held(&holds, id, record));
         add(id, state.partition(id).and_then(|it| deadline(it, record, &options_of(id))));
     }
+    let mut unowned = None;
+    for (key, _, partition) in unsettled::<Partition>(state) {
+        let Some(id) = key.as_partition().filter(&wanted) else { continue };
+        add(&id, revoked(state, &id, partition));
+        if partition.state == PartitionState::Unassigned {
+            add(&id, missing(unowned.get_or_insert_with(|| Unowned::of(state)), &id));
+        }
+    }
     for it in operations.iter().filter(|it| wanted(&it.partition)) {
         add(&it.partition, operation(state, it, &options_of(&it.partition)));
     }
+    let short = operations.iter().filter(|it| matches!(it.step, Step::Needs(_)));
+    let short: BTreeSet<&PartitionId> = short.map(|it| &it.partition).collect();
     for (id, record) in &records {
+        add(id, outdated(state, id).filter(|_| !short.contains(id)));
         add(id, unsaved(state, id, record));
         add(id, avoided(state, id, record));
         add(id, without_standbys(&holds, id, record));
@@ -88,61 +99,9 @@ pub fn describe_holds(
         let text = format!("its keys are in {}/{parent} until that has split", id.network);
         add(&id, Some(("resize", None, None, text)));
     }
-    all.extend(links(state, &holds.links).into_values().filter(|it| wanted(&it.partition)));
+    all.extend(super::links::describe(state, &holds.links, &wanted).into_values());
     all.sort_by(|a, b| a.partition.cmp(&b.partition));
     all
-}
-
-/// Describes one avoided link for each partition that uses one, or that is kept off a worker by one.
-fn links(state: &State, avoided: &AvoidedLinks) -> BTreeMap<PartitionId, DescribedHold> {
-    // By worker, and by whether it is the sender.
-    let mut ends = BTreeMap::<(&Name, bool), Vec<(&LinkId, Trust)>>::new();
-    for (link, trust) in &avoided.links {
-        ends.entry((&link.from, true)).or_default().push((link, *trust));
-        ends.entry((&link.to, false)).or_default().push((link, *trust));
-    }
-    let mut found = BTreeMap::<PartitionId, ((bool, Trust), &LinkId, &Name)>::new();
-    for ((worker, sends), links) in ends {
-        let far = |link: &'_ LinkId| if sends { link.to.clone() } else { link.from.clone() };
-        let by_peer: BTreeMap<Name, _> = links.iter().map(|it| (far(it.0), *it)).collect();
-        let worst = links.iter().copied().max_by_key(|(_, trust)| *trust);
-        for own in owned_by(state, worker).filter_map(|(key, ..)| key.as_partition()) {
-            let ends = state.connections_of(&own).into_iter().map(|it| it.ends());
-            for other in ends.filter_map(|[from, to]| {
-                if sends { (from == own).then_some(to) } else { (to == own).then_some(from) }
-            }) {
-                let owner = state.partition(&other).and_then(|it| it.owner.as_ref());
-                let used = owner.and_then(|it| by_peer.get(&it.worker).copied());
-                let Some((link, trust)) = used.or(worst) else { continue };
-                let new =
-                    ((used.is_some(), trust), link, if sends { &link.to } else { &link.from });
-                found.entry(other).and_modify(|it| *it = new.max(*it)).or_insert(new);
-            }
-        }
-    }
-    let describe = |(partition, ((is_used, trust), link, worker)): (PartitionId, (_, _, &Name))| {
-        let text = match (is_used, trust) {
-            (true, Trust::Dead) if avoided.is_outage => {
-                format!("its link {link} is down; it stays, since many links are")
-            }
-            (true, Trust::Dead) => format!(
-                "its link {link} is down; one end moves if balancing runs and a worker with working links fits"
-            ),
-            (true, _) => format!("its link {link} has failed recently"),
-            (false, Trust::Dead) => {
-                format!("it stays off worker {worker}, since link {link} is down")
-            }
-            (false, _) => {
-                format!("it stays off worker {worker}, since link {link} has failed recently")
-            }
-        };
-        let worker = Some(worker.clone());
-        (
-            partition.clone(),
-            DescribedHold { partition, policy: "link", worker, until_ms: None, text },
-        )
-    };
-    found.into_iter().map(describe).collect()
 }
 
 type Effect<'a> = Option<(&'static str, Option<&'a Name>, Option<u64>, String)>;
@@ -178,6 +137,32 @@ fn held<'a>(holds: &'a Holds, id: &PartitionId, record: &'a PartitionFacts) -> E
         }
     };
     Some((policy, worker, Some(until_ms), text))
+}
+
+fn missing(unowned: &mut Unowned<'_>, id: &PartitionId) -> Effect<'static> {
+    Some(match unowned.missing(id)? {
+        Missing::Grant(text) => ("pool", None, None, text),
+        Missing::Worker(text) | Missing::Room(text) => ("worker", None, None, text),
+    })
+}
+
+fn revoked<'a>(state: &State, id: &PartitionId, partition: &'a Partition) -> Effect<'a> {
+    let until_ms = holding_of(state, id)?.revoked_until_ms?;
+    let owner = &partition.owner.as_ref()?.worker;
+    // An owner is evicted only for what it keeps from the pool.
+    if state.required_by(id).next().is_none() {
+        let text = format!("its network has lost its grants, so worker {owner} must release it");
+        return Some(("revoked", Some(owner), None, text));
+    }
+    let text = format!("its grant is revoked; worker {owner} is evicted unless it releases it");
+    Some(("revoked", Some(owner), Some(until_ms), text))
+}
+
+fn outdated<'a>(state: &'a State, id: &PartitionId) -> Effect<'a> {
+    holding_of(state, id).filter(|holding| holding.is_outdated)?;
+    let owner = &state.partition(id)?.owner.as_ref()?.worker;
+    let text = format!("its needs have changed, so worker {owner} releases it in its turn");
+    Some(("needs", Some(owner), None, text))
 }
 
 fn unsaved<'a>(state: &'a State, id: &PartitionId, record: &PartitionFacts) -> Effect<'a> {
@@ -221,10 +206,12 @@ fn operation<'a>(
     let partition = state.partition(&operation.partition)?;
     let owner = partition.owner.as_ref().map(|it| &it.worker);
     let target = partition.target.as_ref();
+    let is_outdated = holding_of(state, &operation.partition).is_some_and(|it| it.is_outdated);
     let what = match (operation.purpose, target) {
         (Purpose::Split, _) => "its split".to_owned(),
         (Purpose::Drain, _) => "its drain".to_owned(),
         (Purpose::Move, Some(target)) => format!("its move to worker {target}"),
+        (Purpose::Move, None) if is_outdated => "its release for new needs".to_owned(),
         (Purpose::Move, None) => "its move".to_owned(),
     };
     let status = status::of_partition(state, &operation.partition);
@@ -238,6 +225,12 @@ fn operation<'a>(
         Step::Room => {
             let text = "its worker is drained, and keeps serving it until another has room for it";
             Some(("room", None, None, text.to_owned()))
+        }
+        Step::Needs(shortage) => {
+            let text = format!(
+                "it is served with its former needs until the new ones can be met: {shortage}"
+            );
+            Some(("needs", owner, None, text))
         }
         Step::Group(other) => {
             let text = format!("it moves once {other} of its group is served again");
@@ -311,7 +304,13 @@ fn deadline<'a>(
 
 fn claim(record: &PartitionFacts) -> Effect<'_> {
     if let Some(pinned) = &record.pinned {
-        return Some(("pin", Some(pinned), None, format!("it is pinned to worker {pinned}")));
+        let alone = if record.is_alone { ", which takes no other partition" } else { "" };
+        return Some((
+            "pin",
+            Some(pinned),
+            None,
+            format!("it is pinned to worker {pinned}{alone}"),
+        ));
     }
     let first = record.former.first().filter(|_| record.crashes < PROBATION_CRASHES)?;
     let text =

@@ -25,7 +25,9 @@ use std::{
     sync::Arc,
 };
 
-use quorate_core::{Key, Name, PartitionId, Resources, Revision, WorkerState};
+use quorate_core::{
+    Key, Name, PartitionId, Resources, Revision, WorkerState, internal::shard_set::SHARDS,
+};
 
 use super::{
     placement::ties::Ties,
@@ -71,8 +73,8 @@ pub struct PartitionSpec {
     pub version: Revision,
     /// The declared resource needs, which are reserved on its worker.
     pub demand: Resources,
-    /// The observed usage, in parts per million of `demand`. `None` if not observed yet, which
-    /// counts as full usage.
+    /// The observed usage, in parts per million of `demand`, or of the unit of its set. `None` if not observed yet, which
+    /// counts as full usage, or as the average of its set.
     pub observed_ppm: Option<u64>,
     /// The current or next owner. `None` if the partition is unowned.
     pub worker: Option<Name>,
@@ -88,6 +90,8 @@ pub struct PartitionSpec {
     pub rests: bool,
     /// Whether it was deleted, and its owner has yet to release it.
     pub is_deleted: bool,
+    /// Whether it is unowned and may not be assigned yet, as when its pool has not granted it. It is not placed, and adds no load.
+    pub is_waiting: bool,
     /// The placement preference that applies when the partition needs a worker.
     pub wish: Wish,
 }
@@ -107,6 +111,7 @@ impl PartitionSpec {
             leaving: None,
             rests: false,
             is_deleted: false,
+            is_waiting: false,
             wish: Wish::default(),
         }
     }
@@ -189,7 +194,9 @@ pub struct ClusterView {
     pub(super) resources: Vec<Name>,
     /// Declared demand, by partition.
     pub(super) needs: Vec<Amounts>,
-    /// `None` if nothing was observed: usage then equals `needs`.
+    /// The usage of each partition of a set if nothing was observed.
+    one_shard: Amounts,
+    /// `None` if nothing was observed: the usage of a network's partitions then equals `needs`.
     pub(super) observed: Option<Observed>,
     /// Capacity, by worker. An absent resource is unlimited.
     pub(super) capacity: Vec<Amounts>,
@@ -300,7 +307,8 @@ impl ClusterView {
             false => Amounts::from_iter([(0, 1)]),
         };
         let needs: Vec<Amounts> = partitions.iter().map(need).collect();
-        let observed = Observed::of(&partitions, first_of_sets, &needs, resources.len());
+        let observed = Observed::of(&partitions, first_of_sets, &needs, &resources);
+        let one_shard = shards_resource(&resources).map(|shards| (shards, 1)).into_iter().collect();
         let network_of = networks(&partitions);
         let index = |name: &Name| workers.binary_search_by(|worker| worker.name.cmp(name)).ok();
         let owner = |it: &PartitionSpec| it.worker.as_ref().and_then(index).map(number);
@@ -315,6 +323,7 @@ impl ClusterView {
             of_sets: numbers_of_sets,
             resources,
             needs,
+            one_shard,
             observed,
             network_of,
             ties: Ties::default(),
@@ -414,10 +423,14 @@ impl ClusterView {
     /// Returns a partition's observed usage by resource, or its demand if none was observed. One that was removed has none, so
     /// that the partitions which replace it go to its worker.
     pub(super) fn effective_usage(&self, partition: u32) -> &Amounts {
-        if self.is_removed(partition) {
+        if self.is_removed(partition) || self.partitions[partition as usize].is_waiting {
             return Amounts::NONE;
         }
-        &self.observed.as_ref().map_or(&self.needs, |it| &it.usage)[partition as usize]
+        match &self.observed {
+            Some(observed) => &observed.usage[partition as usize],
+            None if self.is_of_set(partition) => &self.one_shard,
+            None => self.needs(partition),
+        }
     }
 
     /// Returns the network of a partition without connections, if the view has several networks.
@@ -444,6 +457,16 @@ impl ClusterView {
     /// Returns whether a worker is active, and so accepts partitions.
     pub(super) fn is_active(&self, worker: u32) -> bool {
         self.workers[worker as usize].state == WorkerState::Active
+    }
+
+    /// Returns whether a worker is active, and not reserved for one partition. Only such workers share the load.
+    pub(super) fn is_shared(&self, worker: u32) -> bool {
+        self.is_active(worker) && !self.ties.reserved.contains_key(&worker)
+    }
+
+    /// Returns the other partition for which a worker is reserved.
+    pub(super) fn reserved_against(&self, partition: u32, worker: u32) -> Option<&PartitionId> {
+        self.ties.reserved.get(&worker).filter(|id| **id != self.partitions[partition as usize].id)
     }
 
     /// Returns the first label that a partition requires and a worker lacks.
@@ -477,6 +500,11 @@ fn networks(partitions: &[PartitionSpec]) -> Vec<u32> {
         numbers.extend(run.iter().map(|_| network));
     }
     if known.len() > 1 { numbers } else { Vec::new() }
+}
+
+/// Returns the number of the resource of which each partition of a set needs one.
+fn shards_resource(resources: &[Name]) -> Option<usize> {
+    resources.iter().position(|name| name.as_str() == SHARDS)
 }
 
 fn resources(partitions: &[PartitionSpec]) -> Vec<Name> {

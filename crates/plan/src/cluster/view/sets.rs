@@ -3,13 +3,21 @@
 //! They follow those of networks, and have neither connections nor groups. So a new one takes the next number, and the last one
 //! takes the number of one that is removed. Neither touches any other.
 
+use std::collections::BTreeSet;
+
 use quorate_core::{
     Name, PartitionId,
     access::permission_label,
     internal::{policy::NETWORK_VALUE, shard_set::former::in_shards},
 };
 
-use super::{ClusterView, PartitionSpec, amounts::Amounts, from_state::member_label, number};
+use super::{
+    ClusterView, Labels, PartitionSpec,
+    amounts::Amounts,
+    from_state::{RESOURCE_LABEL, member_label},
+    number,
+    observed::Mean,
+};
 
 impl ClusterView {
     /// Returns whether a partition belongs to a set that is a record.
@@ -39,20 +47,24 @@ impl ClusterView {
             - sorted.partition_point(|spec| spec.id.network < *network)
     }
 
-    /// Adds a partition to a set. Returns false unless the set has another like it, since resources and fleets may change then.
+    /// Adds a partition to a set. Returns false if it is the set's first, or needs a resource that no other partition does.
     pub(super) fn add_to_set(&mut self, spec: PartitionSpec) -> bool {
         let Some(model) = self.members_of(&spec.id.network).next() else { return false };
         let model = model as usize;
-        if self.partitions[model].demand != spec.demand {
+        if spec.demand.iter().any(|(name, _)| self.resources.binary_search(name).is_err()) {
             return false;
         }
 
         let new = number(self.partitions.len());
-        let Some(alike) = self.requirements.get_mut(&*spec.requires) else { return false };
-        alike.insert(new);
+        if let Some(alike) = self.requirements.get_mut(&*spec.requires) {
+            alike.insert(new);
+        } else {
+            self.requirements.insert(Labels::clone(&spec.requires), [new].into());
+            self.index_workers();
+        }
         self.of_sets.insert(spec.id.clone(), new);
+        self.needs.push(Amounts::of(&spec.demand, &self.resources));
         self.partitions.push(spec);
-        self.needs.push(self.needs[model].clone());
         self.worker_of.push(None);
         self.sums.holdings.place.push(0);
         if let Some(&network) = self.network_of.get(model) {
@@ -81,7 +93,7 @@ impl ClusterView {
             self.unindex(last);
         }
 
-        self.partitions.swap_remove(at);
+        let removed = self.partitions.swap_remove(at);
         self.needs.swap_remove(at);
         self.worker_of.swap_remove(at);
         self.sums.holdings.place.swap_remove(at);
@@ -100,29 +112,42 @@ impl ClusterView {
             }
             self.add_to_sums(partition);
         }
+        if self.requirements.get(&*removed.requires).is_some_and(BTreeSet::is_empty) {
+            self.requirements.remove(&*removed.requires);
+            self.index_workers();
+        }
         true
     }
 
-    /// Lets each partition of a named set that has no reported load count as its set's average. As a fully loaded one, a new
-    /// partition would push others off its worker.
-    pub(super) fn assume_loads(&mut self) {
-        let (Some(implied), Some(observed)) = (&self.implied, &mut self.observed) else { return };
+    /// Updates the mean load of each set, and the usage that depends on it.
+    pub(super) fn follow_means(&mut self) {
+        let Some(observed) = &mut self.observed else { return };
 
+        // Each with whether the usage of the partitions with a reported load is outdated too.
         let mut outdated = Vec::new();
-        let before = std::mem::take(&mut observed.assumed_ppm);
-        for (name, set) in self.sums.by_set.iter().filter(|(name, _)| implied.is_named(name)) {
-            let mean_ppm = set.rough_mean_ppm();
-            observed.assumed_ppm.extend(mean_ppm.map(|ppm| (name.clone(), ppm)));
-            if set.reported < set.partitions && before.get(name).copied() != mean_ppm {
-                outdated.push(name.clone());
+        for (name, set) in &self.sums.by_set {
+            let mean = Mean::of(set);
+            let before = observed.means.insert(name.clone(), mean).unwrap_or_default();
+            let has_new_unit = before.unit() != mean.unit();
+            if has_new_unit || (before != mean && set.reported < set.partitions) {
+                outdated.push((name.clone(), has_new_unit));
             }
         }
 
-        let is_unreported = |member: &u32| self.partitions[*member as usize].observed_ppm.is_none();
-        let members = outdated.iter().flat_map(|set| self.members_of(set));
-        for partition in members.filter(is_unreported).collect::<Vec<_>>() {
-            self.change(partition, |view| view.observe(partition));
+        for (set, has_new_unit) in outdated {
+            let members: Vec<u32> = self.members_of(&set).collect();
+            for partition in members {
+                if has_new_unit || self.partitions[partition as usize].observed_ppm.is_none() {
+                    self.change(partition, |view| view.observe(partition));
+                }
+            }
         }
+    }
+
+    /// Returns the resource that an implied label stands for.
+    pub(crate) fn resource_of_label(&self, label: &str) -> Option<usize> {
+        let name = label.strip_prefix(RESOURCE_LABEL)?;
+        self.resources.iter().position(|resource| resource.as_str() == name)
     }
 
     /// Returns a label that a partition requires, as explanations name it. Of a set that is stored as a network, that is membership.

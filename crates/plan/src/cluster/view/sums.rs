@@ -4,11 +4,14 @@
 //! Invariant: the sums always match the view. A partition or edge is subtracted before it changes,
 //! and added again afterwards.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use quorate_core::Name;
 
-use super::{ClusterView, holdings::Holdings};
+use super::{ClusterView, Labels, PartitionSpec, holdings::Holdings};
 
 /// A partition with more neighbors than this is a hub: its traffic cost is maintained incrementally
 /// instead of recomputed.
@@ -20,8 +23,10 @@ pub(crate) struct Sums {
     pub(crate) holdings: Holdings,
     /// The total usage of all partitions, with or without a worker, by resource.
     pub(crate) effective_usage: Vec<u128>,
-    /// The partitions without a known worker.
+    /// The partitions without a known worker, except those that wait.
     pub(crate) unplaced: BTreeSet<u32>,
+    /// The partitions that may not be assigned yet, by the labels that they require.
+    pub(crate) waiting: BTreeMap<Arc<Labels>, BTreeSet<u32>>,
     /// The partitions that still run on the worker that they are leaving.
     pub(crate) leaving: BTreeSet<u32>,
     /// The partitions whose worker lacks a label that they require.
@@ -49,15 +54,17 @@ pub(crate) struct SetSums {
     /// How many of them have a reported load.
     pub(crate) reported: usize,
     /// The sum of those loads.
-    load_ppm: u128,
+    pub(super) load_ppm: u128,
+    /// The shards that all of them use.
+    pub(super) usage: u128,
 }
 
 impl SetSums {
-    /// Returns the mean reported load with five significant bits, so that few reports change it.
-    pub(crate) fn rough_mean_ppm(&self) -> Option<u64> {
-        let mean = u64::try_from(self.load_ppm.checked_div(self.reported as u128)?).ok()?;
-        let dropped_bits = (u64::BITS - mean.leading_zeros()).saturating_sub(5);
-        Some((mean >> dropped_bits) << dropped_bits)
+    /// Counts a partition and its reported load.
+    pub(super) fn add_report(&mut self, partition: &PartitionSpec) {
+        self.partitions += 1;
+        self.reported += usize::from(partition.observed_ppm.is_some());
+        self.load_ppm += u128::from(partition.observed_ppm.unwrap_or(0));
     }
 }
 
@@ -87,16 +94,20 @@ impl Sums {
         self.reported += usize::from(spec.observed_ppm.is_some());
         if view.is_of_set(partition) {
             let set = self.by_set.entry(spec.id.network.clone()).or_default();
-            set.partitions += 1;
-            set.reported += usize::from(spec.observed_ppm.is_some());
-            set.load_ppm += u128::from(spec.observed_ppm.unwrap_or(0));
+            set.add_report(spec);
+            set.usage += view.effective_usage(partition).iter().map(|(_, it)| it).sum::<u128>();
         }
 
         if spec.leaving.is_some() {
             self.leaving.insert(partition);
         }
         let Some(worker) = view.worker_of[partition as usize] else {
-            self.unplaced.insert(partition);
+            match spec.is_waiting {
+                true => {
+                    self.waiting.entry(Arc::clone(&spec.requires)).or_default().insert(partition)
+                }
+                false => self.unplaced.insert(partition),
+            };
             return;
         };
         self.holdings.add(view, partition, worker);
@@ -113,8 +124,16 @@ impl Sums {
             set.partitions -= 1;
             set.reported -= usize::from(spec.observed_ppm.is_some());
             set.load_ppm -= u128::from(spec.observed_ppm.unwrap_or(0));
+            set.usage -= view.effective_usage(partition).iter().map(|(_, it)| it).sum::<u128>();
         }
 
+        if spec.is_waiting
+            && let Some(alike) = self.waiting.get_mut(&spec.requires)
+            && alike.remove(&partition)
+            && alike.is_empty()
+        {
+            self.waiting.remove(&spec.requires);
+        }
         self.unplaced.remove(&partition);
         self.leaving.remove(&partition);
         self.mislabelled.remove(&partition);
@@ -194,7 +213,7 @@ mod tests {
     };
 
     use super::*;
-    use crate::cluster::{PartitionSpec, Traffic, WorkerSpec, placement::usage::Usage};
+    use crate::cluster::{Traffic, WorkerSpec, placement::usage::Usage};
 
     /// Three workers in two zones, and a ring of six partitions that each want one of the zones.
     fn ring() -> ClusterView {
