@@ -44,9 +44,9 @@ def test_a_shard_gets_its_units_on_the_worker_that_has_them_and_keeps_its_licenc
         offers = {"labels": {"host": host, "disk": "ssd"}, "resources": {"gpu": [gpu], "memory": "1GiB"}}
         return client.named_shards("licensed", address=f"{host}:1", identity=host, **offers)
 
-    client.create_pool("seats", {"licence": ["l1", "l2"]})
+    client.create_pool("named-licences", {"licence": ["l1", "l2"]})
     with (
-        client.named_shards("licensed", address="plain:1", pool="seats", needs={"licence": 1}) as plain,
+        client.named_shards("licensed", address="plain:1", pool="named-licences", needs={"licence": 1}) as plain,
         copy("m7", 0) as old,
     ):
         client.add_shards("licensed", ["acme"], needs={"gpu": 1, "memory": "1GiB"}, requires={"disk": "ssd"})
