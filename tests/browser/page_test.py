@@ -116,12 +116,12 @@ class Views:
     def sign_in(self, token: str | None) -> None:
         self.show("")
         if token != self.signed_in.get(self.page):
-            self.signed_in[self.page] = token
             self.until(lambda: self.all("dialog[open], #account button"), "the UI has loaded")
-            for button in self.all("#account button"):
-                button.click()
+            # In one step, because the header is drawn again with each view.
+            self.browser.execute_script('document.querySelector("#account button")?.click()')
             field = self.until(lambda: self.all("input[type=password]"), "it asks for a token")
             field[0].send_keys(token, Keys.ENTER)
+            self.signed_in[self.page] = token
         self.until(lambda: self.text("h1") == "Overview", "the overview")
 
     def show(self, view: str) -> None:
@@ -525,7 +525,7 @@ class Secured(Views, unittest.TestCase):
                 self.click(".box[aria-label=store] .name")
                 self.shows('need the permission "read workers"', "#panel")
                 for view, text in {
-                    "partitions": r"shop 1 no owner 0 \d\d:.* orders/0 serving shop",
+                    "partitions": r"shop 1 no owner 0 [\d -]*\d\d:.* orders/0 serving shop",
                     "partition/orders/0": r"Owner shop .* History .* serving shop",
                     "partition/billing/0": "may not read this",
                     "keys": "networks/orders/",
