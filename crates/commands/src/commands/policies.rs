@@ -88,7 +88,8 @@ pub(super) async fn holds(context: &Context, network: Option<&Name>) -> Result<(
     context.output.rows(&holds.iter().map(HoldRow::from).collect::<Vec<_>>())
 }
 
-/// Returns the answer to a read that only adds to another command's output. It is empty if the caller may not see it.
+/// Returns the answer to a read that only adds to another command's output. It is empty if the caller may not see it,
+/// or if the coordinator is too old to have that kind of record.
 pub(super) fn if_available<T: Default>(
     context: &Context,
     answer: Result<Response<T>, Error>,
@@ -96,6 +97,7 @@ pub(super) fn if_available<T: Default>(
     match answer {
         Ok(answer) => Ok(answer.value),
         Err(error) if error.code() == Code::PermissionDenied => Ok(T::default()),
+        Err(error) if error.rule().starts_with("unknown kind") => Ok(T::default()),
         Err(error) => Err(context.explain(&error)),
     }
 }
