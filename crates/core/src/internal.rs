@@ -252,7 +252,7 @@ pub mod deployment {
 pub mod etcd {
     pub use crate::keys::etcd::{
         Compare, EtcdCommand, EtcdReply, Fault, KeyValue, Op, Operand, Relation, Selection,
-        SortField, Txn, imported, is_compacted, key_value, lease_id, leases, oldest_start,
-        oldest_start_in, read, session_of_lease,
+        SortField, Txn, imported, is_compacted, key_value, lease_id, leases, newest_before,
+        oldest_start, oldest_start_in, read, session_of_lease,
     };
 }

@@ -168,7 +168,7 @@ fn check_ranges(state: &State, txn: &Txn, share: &Share) -> Result<(), Status> {
     let (ranges, mut records) = (returned(txn), 0);
     for (keys, limit) in ranges.iter().filter(|_| ranges.len() > 1) {
         let limit = usize::try_from(*limit).ok().filter(|it| *it > 0).unwrap_or(usize::MAX);
-        records += state.range(keys).take(limit).count();
+        records += state.count_in(keys).min(limit);
         share.check_size(records * size_of::<KeyValue>())?;
     }
     Ok(())
@@ -177,17 +177,17 @@ fn check_ranges(state: &State, txn: &Txn, share: &Share) -> Result<(), Status> {
 /// Returns the cost of a heavy read, which must queue, or `None` for a light one.
 fn heavy(state: &State, txn: &Txn) -> Option<u64> {
     let reads = txn.operations().into_iter().filter_map(|op| match op {
-        Op::Range(keys, selection) => Some((keys, selection.revision, selection.limit)),
+        Op::Range(keys, selection) => Some((keys, selection.revision, cost::extent(selection))),
         _ => None,
     });
-    let reads = reads.chain(txn.all_compares().map(|it| (it.keys(), None, 1)));
+    let reads = reads.chain(txn.all_compares().map(|it| (it.keys(), None, (1, usize::MAX))));
     let is_old = |past: Revision| past.get() + LIGHT_REVISIONS_MAX < state.revision().get();
-    let costs = reads.take(LIGHT_RANGES_MAX + 1).enumerate().map(|(at, (keys, past, limit))| {
+    let costs = reads.take(LIGHT_RANGES_MAX + 1).enumerate().map(|(at, (keys, past, extent))| {
         if at == LIGHT_RANGES_MAX || past.is_some_and(is_old) {
             return Some(cost::READ_MAX);
         }
-        let returned = usize::try_from(limit).ok().filter(|it| *it > 0).unwrap_or(usize::MAX);
-        cost::heavy_read(state, keys, returned, usize::MAX)
+        let (returned, visited) = extent;
+        cost::heavy_read(state, keys, returned, visited)
     });
     costs.max().flatten()
 }

@@ -25,7 +25,7 @@ use quorate_grpc::{
     service::call::caller::Caller,
 };
 use quorate_platform::{log, task::inherit};
-use quorate_replica::outcome::Freshness;
+use quorate_replica::{outcome::Freshness, watch::index::Interest};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, async_trait};
 
@@ -148,6 +148,7 @@ impl Etcd {
         Ok((header?, place, lease))
     }
 
+    /// Follows only the contender's own key and its predecessor's, so a handoff wakes one waiter however long the queue is.
     async fn wait_until_first(
         &self,
         queue: &KeyRange,
@@ -155,8 +156,9 @@ impl Etcd {
         queued_at: Revision,
         caller: &Caller,
     ) -> Result<pb::ResponseHeader, Status> {
-        let (mut ticks, mut ahead) = (self.watches.ticks(), None::<Place>);
-        let _interest = ticks.subscribe(Topic::of_range(queue.clone()), 0);
+        let mut ticks = self.watches.ticks();
+        let _own = ticks.subscribe(Topic::of_range(place.keys()), 0);
+        let mut ahead = None::<(Place, Interest)>;
         loop {
             ticks.take()?;
             let view = self.context.coordinator.view();
@@ -166,12 +168,16 @@ impl Etcd {
                 if !place.is_in(state) {
                     return Err(Error::SessionExpired.into());
                 }
-                if !ahead.as_ref().is_some_and(|it| it.is_in(state)) {
-                    let all = state.range(queue).map(|(key, it)| (number(it.created), key));
-                    let Some((created, key)) = all.filter(|it| it.0 < place.created).max() else {
+                if !ahead.as_ref().is_some_and(|(ahead, _)| ahead.is_in(state)) {
+                    let created = Revision(place.created.cast_unsigned());
+                    let Some(found) = etcd::newest_before(state, queue, created) else {
                         return Ok(self.header(state.revision(), view.term));
                     };
-                    ahead = Some(Place { key: key.bytes.clone(), created });
+                    let next = Place { key: found.key, created: number(found.created) };
+                    let interest = ticks.subscribe(Topic::of_range(next.keys()), 0);
+                    ahead = Some((next, interest));
+                    // It may have left between this view and the subscription.
+                    continue;
                 }
             }
             drop(view);

@@ -31,11 +31,11 @@ pub struct Declarers<'a> {
 }
 
 impl<'a> Declarers<'a> {
-    /// Reads all workers.
+    /// Reads the live workers, and one of each service that is down.
     #[must_use]
     pub fn of(state: &'a State) -> Self {
         let mut by_component = BTreeMap::<_, Vec<_>>::new();
-        for (_, worker) in state.all::<Worker>() {
+        for worker in state.distinct_workers() {
             for label in worker.labels.keys() {
                 if let Some(component) = label.strip_prefix(COMPONENT_LABEL) {
                     by_component.entry(component).or_default().push(worker);

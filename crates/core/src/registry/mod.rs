@@ -29,7 +29,7 @@
 //!
 //! `set` defines sets, and `options` how their partitions change owners. `status` is what an owner reports about loading and serving.
 //! `policy` remembers crashes, pins, cordons and moves in progress. `plan` holds the planners' decisions as plain data. `component`
-//! and `labels` restrict placement, and `unsettled` indexes the records that need the leader's attention.
+//! and `labels` restrict placement, `unsettled` indexes the records that need the leader's attention, and `workers` the live workers and those that are down.
 
 pub(crate) mod apply;
 pub mod component;
@@ -44,3 +44,4 @@ pub(crate) mod set;
 pub(crate) mod standbys;
 pub(crate) mod status;
 pub(crate) mod unsettled;
+pub(crate) mod workers;

@@ -277,7 +277,7 @@ impl<'a> Room<'a> {
     /// Returns the active workers that have room, except the owner.
     fn fitting(&self, seeker: &Seeker<'_>) -> impl Iterator<Item = &Name> {
         let active = self.active.get_or_init(|| {
-            let all = self.state.all::<Worker>();
+            let all = self.state.live_workers();
             all.filter(|(_, worker)| worker.state == WorkerState::Active).collect()
         });
         let owner = seeker.partition.owner.as_ref().map(|owner| &owner.worker);
@@ -430,7 +430,7 @@ pub fn is_protected(state: &State, partition: &Partition) -> bool {
 #[must_use]
 pub fn without_room(state: &State, workers: &[Name]) -> u32 {
     let others = state
-        .all::<Worker>()
+        .live_workers()
         .filter(|(name, worker)| worker.state == WorkerState::Active && !workers.contains(name));
     let active = OnceCell::from(others.collect::<Vec<_>>());
     let mut room = Room { active, ..Room::of(state) }.with_untargeted();

@@ -2,7 +2,7 @@
 //!
 //! - records are bound only to live sessions; the index of bound records has every session, and
 //!   matches the records and the accounted bytes of ending them, including partitions' connections;
-//! - a worker is down exactly when it has no session;
+//! - a worker is down exactly when it has no session, and the index of workers matches the records;
 //! - windows and cached replies belong to live sessions; replies are above the acknowledged
 //!   sequence number, and their sizes add up to the window's byte count.
 
@@ -15,6 +15,7 @@ use crate::{
         id::{Serial, SessionId},
         key::{Key, Kind, PartitionId, ReplyId, WindowId},
     },
+    registry::workers::Workers,
     sessions::session_records::SessionRecords,
     store::{
         hash,
@@ -28,10 +29,8 @@ use crate::{
 
 pub(crate) fn check(state: &State, report: &mut Report) {
     let mut bound: BTreeMap<SessionId, SessionRecords> = BTreeMap::new();
-    let mut workers = 0;
     let connections = connections_of(state);
     for (key, versioned) in state.records() {
-        workers += usize::from(key.kind == Kind::Worker);
         if let Some(id) = key.as_session() {
             bound.entry(id).or_default();
         }
@@ -54,11 +53,8 @@ pub(crate) fn check(state: &State, report: &mut Report) {
     }
     let same = bound.iter().eq(state.sessions.iter());
     report.require(same, &"sessions", format_args!("the index is recomputed"));
-    report.require(
-        workers == state.workers,
-        &"workers",
-        format_args!("{workers} workers are counted"),
-    );
+    let same = Workers::of(state) == state.workers;
+    report.require(same, &"workers", format_args!("the index is recomputed"));
     check_requests(state, report);
 }
 

@@ -112,7 +112,7 @@ impl Builder {
             return Ok(());
         }
         self.state.sum = self.state.sum.wrapping_add(hash::record(&key, &record));
-        self.state.index(&key, None, Some(&record.value));
+        self.state.index(&key, None, Some(&*record));
         if key.kind == Kind::Setting {
             let level = self.state.level;
             Arc::make_mut(&mut self.state.settings).set(level, &key.bytes, Some(&record.value));

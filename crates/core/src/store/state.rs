@@ -29,7 +29,7 @@ use crate::{
         connection::{Connection, ConnectionStatus},
     },
     keys::expiry::Deadlines,
-    registry::policy::PolicyRecord,
+    registry::{policy::PolicyRecord, workers::Workers},
     sessions::{requests::Requests, session_records::SessionRecords},
     store::{
         command::Origin,
@@ -71,8 +71,8 @@ pub struct State {
     pub(crate) leases: imbl::OrdMap<i64, SessionId>,
     /// The connections of each partition. Derived from the records.
     pub(crate) adjacency: Adjacency,
-    /// The number of workers. Derived from the records.
-    pub(crate) workers: usize,
+    /// The live workers, and those that are down. Derived from the records.
+    pub(crate) workers: Workers,
     /// The number of accounts. Derived from the records.
     pub(crate) accounts: usize,
     /// The revision of the last change to roles or accounts, or a later one. May differ between
@@ -120,7 +120,7 @@ impl State {
             sessions: imbl::OrdMap::new(),
             leases: imbl::OrdMap::new(),
             adjacency: Adjacency::default(),
-            workers: 0,
+            workers: Workers::default(),
             accounts: 0,
             access_changed: Revision(0),
             requests: Requests::default(),
@@ -256,7 +256,7 @@ impl State {
     /// Returns the number of workers, including those that are down.
     #[must_use]
     pub fn workers(&self) -> usize {
-        self.workers
+        self.workers.len()
     }
 
     /// Returns the worker with this name, if it exists.
@@ -326,6 +326,13 @@ impl State {
         range: &'a KeyRange,
     ) -> impl Iterator<Item = (&'a Key, &'a Arc<Versioned<Record>>)> {
         self.records.iter_from(&range.first()).take_while(|(key, _)| range.contains(key))
+    }
+
+    /// Returns the number of records in a range, in logarithmic time.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn count_in(&self, range: &KeyRange) -> usize {
+        self.records.count_in(range)
     }
 
     /// Returns the records of a kind, in key order. Empty for an internal kind.
@@ -432,7 +439,21 @@ impl State {
     }
 
     /// Updates the derived indexes when a record is created, changed or deleted.
-    pub(crate) fn index(&mut self, key: &Key, before: Option<&Record>, after: Option<&Record>) {
+    pub(crate) fn index(
+        &mut self,
+        key: &Key,
+        before: Option<&Versioned<Record>>,
+        after: Option<&Versioned<Record>>,
+    ) {
+        if let Some(record) = before {
+            self.workers.remove(key, record);
+        }
+        if let Some(record) = after {
+            self.workers.add(key, record);
+        }
+
+        let before = before.map(|record| &record.value);
+        let after = after.map(|record| &record.value);
         self.index_session_record(key, before, after);
         if key.kind == Kind::Connection {
             self.connect(key, before, after);
@@ -440,19 +461,15 @@ impl State {
         self.index_target(key, before, after);
         self.in_use.note(key, before, after);
         self.quotas.note(key, before, after);
-        let counted = match key.kind {
-            Kind::Worker => &mut self.workers,
-            Kind::Account => &mut self.accounts,
-            _ => return,
-        };
-        *counted += usize::from(after.is_some());
-        *counted -= usize::from(before.is_some());
+        if key.kind == Kind::Account {
+            self.accounts += usize::from(after.is_some());
+            self.accounts -= usize::from(before.is_some());
+        }
     }
 
     /// Writes a record and updates all derived data except the hash sum.
     pub(crate) fn write(&mut self, change: &Change) {
-        let (before, after) = (change.previous.as_deref(), change.current.as_deref());
-        self.index(&change.key, before.map(|old| &old.value), after.map(|new| &new.value));
+        self.index(&change.key, change.previous.as_deref(), change.current.as_deref());
         self.clear_deadline(&change.key);
         if let (Some(id), None) = (change.key.as_session(), &change.current) {
             self.requests.forget(id);

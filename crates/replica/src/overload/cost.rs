@@ -7,7 +7,7 @@
 use quorate_core::{
     Command, KeyRange, Kind, Operation, Record, SessionId, SetCommand, State, Test, Transaction,
     internal::{
-        etcd::{EtcdCommand, Op, Txn},
+        etcd::{EtcdCommand, Op, Selection, Txn},
         expiry::ExpiryCommand,
         policy::PolicyCommand,
     },
@@ -107,12 +107,18 @@ impl Weight {
 /// Estimates the cost of a read that returns up to `returned` records of a range and visits up to
 /// `visited`. Returns `None` if the read is light.
 pub fn heavy_read(state: &State, range: &KeyRange, returned: usize, visited: usize) -> Option<u64> {
-    let mut number = 0;
-    let cost = Probe { state, left: READ_PROBED_MAX }.sum(range, visited, |record| {
-        number += 1;
-        if number <= returned { RETURN + record.size() / SENT_BYTES } else { VISIT }
-    });
+    let mut probe = Probe { state, left: READ_PROBED_MAX };
+    let cost = probe.scan(range, returned, visited, |record| RETURN + record.size() / SENT_BYTES);
+    let number = READ_PROBED_MAX - probe.left;
     (cost > LIGHT_READ_MAX || number > PROBED_MAX).then_some(cost.min(READ_MAX))
+}
+
+/// Returns how many records of its range one of etcd's reads returns, and how many it visits.
+pub fn extent(selection: &Selection) -> (usize, usize) {
+    let size = |count: u64| usize::try_from(count).unwrap_or(usize::MAX);
+    let visited = selection.visited_max().map_or(usize::MAX, size);
+    let limit = if selection.limit == 0 { usize::MAX } else { size(selection.limit) };
+    (limit.min(visited), visited)
 }
 
 /// Estimates the size of a write's reply. Each range has a record limit, where 0 means unlimited.
@@ -191,14 +197,8 @@ impl Probe<'_> {
         let operations = txn.operations().into_iter().map(|op| match op {
             Op::Range(_, selection) if selection.revision.is_some() => WORK_MAX,
             Op::Range(range, selection) => {
-                // The whole range is counted, whatever the limit.
-                let (mut number, limit) = (0, selection.limit);
-                let each = |record: &Record| {
-                    number += 1;
-                    let is_returned = !selection.count_only && (limit == 0 || number <= limit);
-                    if is_returned { RETURN + record.size() } else { VISIT }
-                };
-                RETURN + self.sum(range, usize::MAX, each)
+                let (returned, visited) = extent(selection);
+                RETURN + self.scan(range, returned, visited, |record| RETURN + record.size())
             }
             Op::Delete { keys, return_previous } => self.operation(&Operation::Delete {
                 range: keys.clone(),
@@ -240,6 +240,33 @@ impl Probe<'_> {
 
     fn session(&self, id: SessionId) -> u64 {
         self.state.bound_to(id).map_or(0, |keys| keys.len() as u64 * CHANGE)
+    }
+
+    /// Sums the cost of the first `returned` records of a range, and of a visit to the others up to `visited`. Those are only counted.
+    fn scan(
+        &mut self,
+        range: &KeyRange,
+        returned: usize,
+        visited: usize,
+        each: impl Fn(&Record) -> u64,
+    ) -> u64 {
+        let returned = returned.min(visited);
+        let mut read = 0;
+        let cost = self.sum(range, returned, |record| {
+            read += 1;
+            if read <= returned { each(record) } else { VISIT }
+        });
+        if read != returned || read == visited {
+            return cost;
+        }
+
+        let passed = self.state.count_in(range).min(visited) - read;
+        let Some(left) = self.left.checked_sub(passed) else {
+            self.left = 0;
+            return WORK_MAX;
+        };
+        self.left = left;
+        cost + passed as u64 * VISIT
     }
 
     /// Sums the cost of the first `limit` records of a range.

@@ -91,7 +91,7 @@ impl Joins {
 
         // A failure also makes a worker owed, and no event shows that. Only periodic passes read all workers.
         if is_periodic {
-            self.owed = state.all::<Worker>().map(|(name, _)| name).collect();
+            self.owed = state.live_workers().map(|(name, _)| name).collect();
         }
         self.owed.retain(|name| is_active(name) && is_owed(state, name));
         changed
@@ -146,7 +146,7 @@ impl Joins {
     /// all share, as in repeated deployments or a coordinator outage, count against none of them.
     fn baselines<'a>(&self, state: &'a State) -> BTreeMap<Vec<&'a str>, u32> {
         let mut baselines = BTreeMap::new();
-        for (name, worker) in state.all::<Worker>().filter(|(_, worker)| is_active(worker)) {
+        for (name, worker) in state.live_workers().filter(|(_, worker)| is_active(worker)) {
             let points = self.joins.get(&name).map_or(0, |join| join.points);
             let lowest = baselines.entry(service_labels(worker)).or_insert(points);
             *lowest = points.min(*lowest);

@@ -1,19 +1,18 @@
-//! Garbage-collects workers that have been down for a long time, and partition targets that name a
-//! worker that no longer exists.
+//! Garbage-collects workers that have been down for a long time or whose shard set is gone, and partition
+//! targets that name a worker that no longer exists.
 //!
 //! Nothing else needs collecting, because dependent records are deleted with their parent: the
 //! loads of a worker or partition, the partitions and connections of a network, everything a
-//! session holds. Downtime is measured only while this coordinator leads, so a new leader restarts
-//! the timers. Passes are idempotent, and a worker that has come back in the meantime stays.
+//! session holds. The state records when each worker died, so a new leader continues where the last
+//! one stopped. Passes are idempotent, and a worker that has come back in the meantime stays.
 
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use quorate_core::{
-    Command, Key, Kind, Name, PartitionId, PartitionState, Record, Revision, Settings, State,
-    Worker, WorkerState, internal::started_unsettled, registry::plan::Basis,
+    Command, Key, Name, PartitionId, PartitionState, Settings, State, Worker,
+    internal::{policy::lifetime, shard_set::set_of, started_unsettled},
+    registry::plan::Basis,
 };
 use quorate_plan::Strategies;
 
@@ -26,12 +25,7 @@ const REMOVED_MAX: usize = 100;
 
 /// The controller that garbage-collects stale workers and partition targets.
 #[derive(Debug, Default)]
-pub(super) struct Janitor {
-    /// For each down worker: since when, in milliseconds on this coordinator's clock, and the
-    /// revision that marked it down. A new revision restarts the timer, as when a worker came back
-    /// and was lost again.
-    down: BTreeMap<Name, (u64, Revision)>,
-}
+pub(super) struct Janitor;
 
 impl Controller for Janitor {
     const NAME: ControllerName = ControllerName::Janitor;
@@ -42,36 +36,37 @@ impl Controller for Janitor {
     }
 
     fn plan(&mut self, state: &State, _: &Strategies, now: Now) -> Plan {
-        let mut workers = BTreeSet::new();
-        let mut down = BTreeMap::new();
-        for (key, record) in state.records_of(Kind::Worker) {
-            let name = key.id::<Worker>();
-            let (Some(name), Record::Worker(worker)) = (name, &record.value) else { continue };
-            if worker.state == WorkerState::Down {
-                let known = self.down.get(&name).filter(|(_, by)| *by == record.modified);
-                let since = known.map_or(now.elapsed_ms, |(since, _)| *since);
-                down.insert(name.clone(), (since, record.modified));
-            }
-            workers.insert(name);
-        }
-        self.down = down;
-        let after_ms = state.settings().janitor_worker_down_ms;
-        let long = self.down.iter().filter(|(_, (since, _))| {
-            after_ms > 0 && now.elapsed_ms.saturating_sub(*since) >= after_ms
+        let removed = state.down_workers().filter_map(|(name, worker)| {
+            Some(Action {
+                reason: why_removed(state, &name, worker, now)?,
+                command: Command::LeaveWorker { name, session: None },
+                tally: ActionCount::Planned(vec![("worker", 1)]),
+            })
         });
-        let removed = long.take(REMOVED_MAX).map(|(name, _)| Action {
-            command: Command::LeaveWorker { name: name.clone(), session: None },
-            reason: format!("worker {name} has been down for more than {after_ms} ms"),
-            tally: ActionCount::Planned(vec![("worker", 1)]),
-        });
-        Ok(removed.chain(forget_targets(state, &workers)).collect())
+        Ok(removed.take(REMOVED_MAX).chain(forget_targets(state)).collect())
     }
 }
 
+/// Returns why a worker that is down should be removed now, if it should.
+fn why_removed(state: &State, name: &Name, worker: &Worker, now: Now) -> Option<String> {
+    if let Some(set) = set_of(worker)
+        && state.get(&Key::set(&set)).or_else(|| state.get(&Key::network(&set))).is_none()
+    {
+        return Some(format!("worker {name} is down, and its shard set {set} is deleted"));
+    }
+
+    // Below feature level 10, no time of death was recorded. Such a worker died before this coordinator started.
+    let died_ms = lifetime(state, name).died_ms;
+    let down_ms = died_ms.map_or(now.elapsed_ms, |at_ms| now.unix_ms.saturating_sub(at_ms));
+    let after_ms = state.settings().janitor_worker_down_ms;
+    let is_overdue = after_ms > 0 && down_ms >= after_ms;
+    is_overdue.then(|| format!("worker {name} has been down for more than {after_ms} ms"))
+}
+
 /// Clears partition targets that name a worker that no longer exists.
-fn forget_targets(state: &State, workers: &BTreeSet<Name>) -> Option<Action> {
+fn forget_targets(state: &State) -> Option<Action> {
     let waiting = started_unsettled(state).filter_map(|(key, _, partition)| {
-        let gone = partition.target.as_ref().is_some_and(|target| !workers.contains(target));
+        let gone = partition.target.as_ref().is_some_and(|target| state.worker(target).is_none());
         let waits = gone
             && matches!(partition.state, PartitionState::Unassigned | PartitionState::Releasing);
         waits.then(|| key.as_partition()).flatten()

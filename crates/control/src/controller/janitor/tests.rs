@@ -1,85 +1,102 @@
 //! What the janitor removes, look by look, on states in memory.
 
 use quorate_core::{
-    ApplyNetwork, NetworkSpec, PartitionPolicy, Process, RegisterWorker, Reply, Resources,
-    SessionId, Stamp, apply,
-    fixtures::{empty_state, name},
+    ApplyNetwork, Level, NetworkSpec, PartitionPolicy, Process, Reply, SessionId, SetCommand,
+    Stamp, apply,
+    fixtures::{create_named_set, empty_state, name, register_member, register_worker},
 };
 
 use super::*;
 
 const DAY_MS: u64 = 86_400_000;
 
-fn run(state: &mut State, command: &Command) -> Reply {
-    let applied = apply(state, Stamp::at(1), command);
+fn run_at(state: &mut State, time_ms: u64, command: &Command) -> Reply {
+    let applied = apply(state, Stamp::at(time_ms), command);
     assert_eq!(state.check(), Ok(()));
     applied.outcome.result.unwrap()
 }
 
-fn worker(state: &mut State, text: &str) -> SessionId {
-    let open = Command::OpenSession { ttl_ms: 5_000, label: "".into() };
-    let Reply::OpenSession { id: session, .. } = run(state, &open) else { panic!("no session") };
-    let register = RegisterWorker {
-        name: name(text),
-        session,
-        address: "w:1".into(),
-        capacity: Resources::default(),
-        labels: BTreeMap::new(),
-    };
-    run(state, &Command::RegisterWorker(register));
-    session
+fn run(state: &mut State, command: &Command) -> Reply {
+    run_at(state, 1, command)
 }
 
-fn look(janitor: &mut Janitor, state: &mut State, elapsed_ms: u64) -> usize {
-    let now = Now { elapsed_ms, unix_ms: 0 };
-    let acts = janitor.plan(state, &Strategies::builtin(), now).unwrap();
+fn newest_state() -> State {
+    let mut state = empty_state();
+    run(&mut state, &Command::RaiseLevel { to: Level::NEWEST });
+    state
+}
+
+fn worker(state: &mut State, text: &str) -> SessionId {
+    register_worker(state, text).session
+}
+
+/// Runs the first pass of a new leader, and counts its commands.
+fn pass(state: &mut State, unix_ms: u64) -> usize {
+    let now = Now { elapsed_ms: 0, unix_ms };
+    let acts = Janitor.plan(state, &Strategies::builtin(), now).unwrap();
     acts.into_iter().map(|act| run(state, &act.command)).count()
 }
 
 #[test]
-fn a_worker_that_is_down_for_a_day_is_removed_once() {
-    let mut state = empty_state();
-    let (lost, _) = (worker(&mut state, "lost"), worker(&mut state, "alive"));
-    let mut janitor = Janitor::default();
-    assert_eq!(look(&mut janitor, &mut state, 0), 0);
-    run(&mut state, &Command::CloseSession { id: lost });
-    assert_eq!(look(&mut janitor, &mut state, 5), 0, "from now on it is down");
-    assert_eq!(look(&mut janitor, &mut state, 4 + DAY_MS), 0);
-    // A new leader counts anew.
-    assert_eq!(look(&mut Janitor::default(), &mut state, 5 + DAY_MS), 0);
-    assert_eq!(look(&mut janitor, &mut state, 5 + DAY_MS), 1);
+fn a_worker_is_removed_a_day_after_its_death_whoever_leads() {
+    let mut state = newest_state();
+    let lost = worker(&mut state, "lost");
+    worker(&mut state, "alive");
+    run_at(&mut state, 1_000, &Command::CloseSession { id: lost });
+    assert_eq!(pass(&mut state, 999 + DAY_MS), 0);
+    assert_eq!(pass(&mut state, 1_000 + DAY_MS), 1);
     assert!(state.worker(&name("lost")).is_none());
-    assert_eq!(look(&mut janitor, &mut state, 6 + 2 * DAY_MS), 0);
+    assert_eq!(pass(&mut state, 3 * DAY_MS), 0);
     assert!(state.worker(&name("alive")).is_some());
 }
 
 #[test]
-fn a_worker_that_came_back_begins_anew() {
-    let mut state = empty_state();
+fn a_worker_that_came_back_counts_from_its_last_death() {
+    let mut state = newest_state();
     let session = worker(&mut state, "w");
-    let mut janitor = Janitor::default();
     run(&mut state, &Command::CloseSession { id: session });
-    look(&mut janitor, &mut state, 0);
     let session = worker(&mut state, "w");
-    look(&mut janitor, &mut state, DAY_MS - 1);
-    run(&mut state, &Command::CloseSession { id: session });
-    assert_eq!(look(&mut janitor, &mut state, DAY_MS), 0);
-    assert_eq!(look(&mut janitor, &mut state, 2 * DAY_MS - 1), 0);
-    assert_eq!(look(&mut janitor, &mut state, 2 * DAY_MS), 1);
+    run_at(&mut state, DAY_MS, &Command::CloseSession { id: session });
+    assert_eq!(pass(&mut state, 2 * DAY_MS - 1), 0);
+    assert_eq!(pass(&mut state, 2 * DAY_MS), 1);
 }
 
 #[test]
-fn a_look_removes_so_many_and_no_more() {
+fn a_worker_without_a_time_of_death_counts_from_the_start_of_the_coordinator() {
     let mut state = empty_state();
+    let session = worker(&mut state, "w");
+    run(&mut state, &Command::CloseSession { id: session });
+    assert_eq!(pass(&mut state, 2 * DAY_MS), 0);
+    let now = Now { elapsed_ms: DAY_MS, unix_ms: 2 * DAY_MS };
+    assert_eq!(Janitor.plan(&state, &Strategies::builtin(), now).unwrap().len(), 1);
+}
+
+#[test]
+fn a_worker_that_dies_after_its_set_was_deleted_is_removed_in_the_next_pass() {
+    let mut state = newest_state();
+    let sessions = ["kept", "deleted"].map(|set| {
+        create_named_set(&mut state, set, 1);
+        register_member(&mut state, set, "w", None).session
+    });
+    run(&mut state, &Command::Set(SetCommand::Delete(name("deleted"))));
+    assert_eq!(pass(&mut state, 100), 0);
+    for id in sessions {
+        run(&mut state, &Command::CloseSession { id });
+    }
+    assert_eq!(pass(&mut state, 100), 1);
+    assert!(state.worker(&name("deleted.w")).is_none());
+}
+
+#[test]
+fn a_pass_removes_a_bounded_number_of_workers() {
+    let mut state = newest_state();
     for at in 0..REMOVED_MAX + 20 {
         let session = worker(&mut state, &format!("w{at:03}"));
         run(&mut state, &Command::CloseSession { id: session });
     }
-    let mut janitor = Janitor::default();
-    look(&mut janitor, &mut state, 0);
-    assert_eq!(look(&mut janitor, &mut state, DAY_MS), REMOVED_MAX);
-    assert_eq!(look(&mut janitor, &mut state, DAY_MS), 20);
-    assert_eq!(look(&mut janitor, &mut state, DAY_MS), 0);
+    assert_eq!(pass(&mut state, 2 * DAY_MS), REMOVED_MAX);
+    assert_eq!(pass(&mut state, 2 * DAY_MS), 20);
+    assert_eq!(pass(&mut state, 2 * DAY_MS), 0);
 }
 
 #[test]
@@ -101,13 +118,12 @@ fn nobody_waits_for_a_worker_that_is_gone() {
     let id = PartitionId::new(name("net"), 0);
     let moves = vec![(id.clone(), Some(name("w")))];
     run(&mut state, &Command::MovePartitions { moves, basis: Basis::default() });
-    let mut janitor = Janitor::default();
-    assert_eq!(look(&mut janitor, &mut state, 0), 0);
+    assert_eq!(pass(&mut state, 0), 0);
     run(&mut state, &Command::LeaveWorker { name: name("w"), session: Some(session) });
     assert_eq!(state.partition(&id).unwrap().target, Some(name("w")));
-    assert_eq!(look(&mut janitor, &mut state, 1), 1);
+    assert_eq!(pass(&mut state, 1), 1);
     assert_eq!(state.partition(&id).unwrap().target, None);
-    assert_eq!(look(&mut janitor, &mut state, 2), 0);
+    assert_eq!(pass(&mut state, 2), 0);
 }
 
 #[test]

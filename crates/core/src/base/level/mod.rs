@@ -116,7 +116,8 @@ pub const LEVELS: &[(Level, &str)] = &[
          all clusters have the same defaults; rejections name fencing tokens; a network stores the choice to drop failed \
          messages; a shard set is a record of its own, and its partitions can have names; a network's partitions keep \
          their numbers; sets need resources, and workers have named units; a partition is assigned only with its allocation, \
-         and keeps it when it moves; a pin can reserve its worker; workers are drained together",
+         and keeps it when it moves; a pin can reserve its worker; workers are drained together; workers that are down \
+         give way to new ones, and are deleted with their set",
     ),
 ];
 
@@ -249,6 +250,8 @@ pub(crate) const WITH_STABLE_NUMBERS: Level = Level(13);
 /// From this level, a partition is assigned only with its allocation and keeps that when it moves, sets have needs, and workers
 /// have named units.
 pub const WITH_NEEDS: Level = Level(13);
+/// From this level, a new worker at `workers_max` replaces one that is down.
+pub(crate) const WITH_REPLACED_WORKERS: Level = Level(13);
 
 impl Level {
     /// The level at which every log begins. Assumed for a member or client that does not report its

@@ -214,7 +214,7 @@ settings! {
     value_bytes_max = MIB, 1..=16 * MIB;
     /// Maximum number of partitions that one worker may own.
     worker_partitions_max = 10_000, 1..=100_000;
-    /// Maximum number of workers, including those that are down.
+    /// Maximum number of workers. At the limit, a new worker replaces the one that has been down the longest.
     workers_max = 10_000, 1..=100_000;
     /// Whether a partition whose owners keep dying is isolated on a worker of its own (probation), and may wait for one: 1 yes, 0 no, 2 yes unless the cluster had networks before feature level 9.
     partition_crash_backoff = 1, 0..=2, since 9;

@@ -126,12 +126,12 @@ impl Run<'_, '_> {
         let state = self.draft.state();
         let is_unlimited = state.level() >= WITH_LARGE_DELETES;
         if is_unlimited && let Op::Range(keys, _) | Op::Delete { keys, .. } = op {
-            self.budget.revisit(self.draft.changed_in(keys))?;
+            self.budget.revisit(self.draft.changes_in(keys).count())?;
         }
         match op {
             Op::Range(keys, selection) => {
-                let (now, present) = ((state, self.revision()), self.draft.range(entries(keys)?));
-                select(now, (keys, selection), present, &mut self.budget)
+                let revision = self.revision();
+                select(self.draft, revision, entries(keys)?, selection, &mut self.budget)
             }
             Op::Put { key, value, lease, return_previous } => {
                 let key = Key::entry(key.clone());

@@ -5,6 +5,7 @@
 //! texts.
 
 mod lease;
+mod page;
 mod range;
 #[cfg(test)]
 mod tests;
@@ -21,6 +22,7 @@ pub(crate) use self::{
 };
 pub use self::{
     lease::{lease_id, leases, session_of_lease},
+    page::newest_before,
     range::{is_compacted, key_value, oldest_start, oldest_start_in},
     transfer::imported,
 };
@@ -31,7 +33,10 @@ use crate::{
         id::Revision,
         key::{Key, KeyRange},
     },
-    store::rejection::{Reason, Rejection},
+    store::{
+        record::{Record, Versioned},
+        rejection::{Reason, Rejection},
+    },
 };
 
 /// The payload of [`Command::Etcd`](crate::Command::Etcd).
@@ -227,6 +232,32 @@ impl Compare {
     #[must_use]
     pub fn keys(&self) -> &KeyRange {
         &self.keys
+    }
+}
+
+impl Selection {
+    /// Returns the most keys of its range that a read passes, or `None` if it may pass all.
+    #[must_use]
+    pub fn visited_max(&self) -> Option<u64> {
+        if self.count_only {
+            return Some(0);
+        }
+        let is_unfiltered = self.modified == [0; 2] && self.created == [0; 2];
+        let stops_early = self.limit > 0 && self.is_in_key_order() && is_unfiltered;
+        stops_early.then(|| self.limit.saturating_add(1))
+    }
+
+    fn is_in_key_order(&self) -> bool {
+        self.sort == SortField::Key && !self.descends
+    }
+
+    /// Returns whether a record is within the bounds on its revisions.
+    fn selects(&self, record: &Versioned<Record>) -> bool {
+        let is_within = |revision: Revision, [min, max]: [i64; 2]| {
+            let revision = revision.get().cast_signed();
+            revision >= min && (max == 0 || revision <= max)
+        };
+        is_within(record.modified, self.modified) && is_within(record.created, self.created)
     }
 }
 

@@ -2,13 +2,14 @@
 
 use std::{cmp::Ordering, sync::Arc};
 
-use super::{EtcdReply, Fault, KeyValue, Selection, SortField, lease_id};
+use super::{EtcdReply, Fault, KeyValue, Selection, SortField, lease_id, page::Page};
 use crate::{
     base::{
         id::Revision,
         key::{Key, KeyRange},
     },
     store::{
+        apply::draft::Draft,
         history::gaps::oldest_in,
         record::{Record, Versioned},
         rejection::Rejection,
@@ -18,7 +19,7 @@ use crate::{
     streams::watch::records_at,
 };
 
-type Found<'a> = (&'a Key, &'a Arc<Versioned<Record>>);
+pub(super) type Found<'a> = (&'a Key, &'a Arc<Versioned<Record>>);
 
 /// Deletions are unlimited, but each later operation on their range walks over them again.
 const REVISITS: (&str, u64) = ("changed keys that one transaction visits again", 50_000_000);
@@ -57,6 +58,12 @@ impl Budget {
 
     pub(crate) fn read(&mut self, records: usize) -> Result<(), Rejection> {
         self.spend(0, records as u64)
+    }
+
+    /// Like this many calls of `read(1)`. A rejection states the amount at which it happened, and members must agree on it.
+    fn read_each(&mut self, records: u64) -> Result<(), Rejection> {
+        let left = self.limits[0].1.saturating_sub(self.used[0]);
+        self.spend(0, records.min(left + 1))
     }
 
     pub(crate) fn revisit(&mut self, keys: usize) -> Result<(), Rejection> {
@@ -103,17 +110,26 @@ pub fn is_compacted(state: &State, from: Revision) -> bool {
     from < state.floor()
 }
 
-/// Reads a range. `present` yields its current entries, and `revision` is the store's revision.
-pub(crate) fn select<'a>(
-    (state, revision): (&'a State, Revision),
-    (keys, selection): (&'a KeyRange, &Selection),
-    present: impl Iterator<Item = Found<'a>>,
+/// Reads a range. `revision` is the store's revision.
+pub(crate) fn select(
+    draft: &Draft<'_>,
+    revision: Revision,
+    keys: &KeyRange,
+    selection: &Selection,
     budget: &mut Budget,
 ) -> Result<EtcdReply, Rejection> {
-    let (count, mut kept) = match selection.revision {
-        Some(past) => filter(at(state, keys, past, budget)?, selection, budget)?,
-        None => filter(present, selection, budget)?,
+    let state = draft.state();
+    let past = selection.revision.map(|past| at(state, keys, past, budget)).transpose()?;
+    let (count, mut kept) = match (Page::of(draft, keys, selection), past) {
+        (Some(page), _) => {
+            budget.read_each(page.count)?;
+            (page.count, page.candidates(selection, limit(selection).saturating_add(1)))
+        }
+        (None, Some(past)) => filter(past, selection, budget)?,
+        (None, None) => filter(draft.range(keys), selection, budget)?,
     };
+    sort(&mut kept, selection);
+
     let limit = limit(selection);
     let more = kept.len() > limit;
     kept.truncate(limit);
@@ -133,41 +149,33 @@ fn limit(selection: &Selection) -> usize {
     usize::try_from(selection.limit).ok().filter(|it| *it > 0).unwrap_or(usize::MAX)
 }
 
-/// Returns the count of all entries, and the selected ones in sort order. Includes at least one
+/// Returns the count of all entries, and the selected ones in key order. Includes at least one
 /// beyond the limit if there are that many.
 fn filter<'a>(
     entries: impl Iterator<Item = Found<'a>>,
     selection: &Selection,
     budget: &mut Budget,
 ) -> Result<(u64, Vec<Found<'a>>), Rejection> {
-    let is_within = |revision: Revision, [min, max]: [i64; 2]| {
-        let revision = revision.get().cast_signed();
-        revision >= min && (max == 0 || revision <= max)
-    };
-    let is_sorted = selection.sort == SortField::Key && !selection.descends;
-    let enough = if is_sorted { limit(selection).saturating_add(1) } else { usize::MAX };
+    let enough =
+        if selection.is_in_key_order() { limit(selection).saturating_add(1) } else { usize::MAX };
     let (mut count, mut kept) = (0, Vec::new());
     for (key, record) in entries {
         budget.read(1)?;
         count += 1;
-        if !selection.count_only
-            && kept.len() < enough
-            && is_within(record.modified, selection.modified)
-            && is_within(record.created, selection.created)
-        {
+        if !selection.count_only && kept.len() < enough && selection.selects(record) {
             kept.push((key, record));
         }
     }
-    if !is_sorted {
-        kept.sort_by(|a, b| {
-            if selection.descends {
-                order(selection.sort, b, a)
-            } else {
-                order(selection.sort, a, b)
-            }
-        });
-    }
     Ok((count, kept))
+}
+
+/// Sorts entries that are in key order. Ties stay in that order.
+fn sort(entries: &mut [Found<'_>], selection: &Selection) {
+    if selection.descends {
+        entries.sort_by(|a, b| order(selection.sort, b, a));
+    } else if !selection.is_in_key_order() {
+        entries.sort_by(|a, b| order(selection.sort, a, b));
+    }
 }
 
 fn order(field: SortField, (a_key, a): &Found<'_>, (b_key, b): &Found<'_>) -> Ordering {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::*;
 use crate::{
     ClusterId, Command, Identity, Kind, Level, Reply, RestoreEpoch, Stamp, State, apply,
-    store::checkpoint::Builder,
+    store::{checkpoint::Builder, hash, work::visited},
 };
 
 fn state() -> State {
@@ -72,8 +72,7 @@ fn reloaded(state: &State) -> State {
 fn past_ranges_equal_the_states_that_were_also_after_their_leases_have_ended() {
     let (mut state, mut saved) = (state(), Vec::new());
     for step in 0..200_u64 {
-        let (draw, key) =
-            (crate::store::hash::fold(1, [step]), |draw: u64| format!("k{}", draw % 7));
+        let (draw, key) = (hash::fold(1, [step]), |draw: u64| format!("k{}", draw % 7));
         let lease = -(draw >> 8 & 1).cast_signed() - 1;
         match (draw >> 16) % 8 {
             0 if session_of_lease(&state, lease).is_some() => revoke(&mut state, lease),
@@ -94,6 +93,131 @@ fn past_ranges_equal_the_states_that_were_also_after_their_leases_have_ended() {
             assert_eq!(all(&state, Some(*revision)).as_ref(), Ok(found), "{revision}");
         }
     }
+}
+
+fn range_reply(reply: Option<EtcdReply>) -> (Vec<KeyValue>, u64, bool) {
+    match reply {
+        Some(EtcdReply::Txn { mut replies, .. }) => range_reply(replies.pop()),
+        Some(EtcdReply::Range { found, count, more, .. }) => (found, count, more),
+        other => panic!("{other:?}"),
+    }
+}
+
+/// Reads a range after some writes of the same transaction, and leaves the state unchanged.
+fn read_after(
+    state: &State,
+    writes: &[Op],
+    keys: &KeyRange,
+    selection: &Selection,
+) -> (Vec<KeyValue>, u64, bool) {
+    let operations = [writes, &[Op::Range(keys.clone(), selection.clone())]].concat();
+    range_reply(read(state, &Txn::new(vec![], operations, vec![])).ok())
+}
+
+/// Mostly puts keys, and sometimes deletes a range of them.
+fn drawn_write(draw: u64) -> Op {
+    let key = |draw: u64| format!("{:03}", draw % 1_000);
+    if !(draw >> 32).is_multiple_of(8) {
+        return put(&key(draw), 0);
+    }
+    let (start, end) = (key(draw).into(), key(draw + (draw >> 40) % 9).into());
+    Op::Delete { keys: KeyRange::Bounds { kind: Kind::Entry, start, end }, return_previous: false }
+}
+
+/// A read without a limit walks its whole range, so it serves as the model.
+#[test]
+fn a_limited_read_equals_the_start_of_the_whole_range_and_has_its_count() {
+    let mut state = state();
+    let mut largest = 0;
+    for step in 0..500_u64 {
+        let draw = |what: u64| hash::fold(step, [what]);
+        let writes: Vec<Op> = (0..1 + draw(0) % 12).map(|at| drawn_write(draw(100 + at))).collect();
+        let bound = |what| Bytes::from(format!("{:03}", draw(what) % 1_000));
+        let keys = match draw(1) % 3 {
+            0 => KeyRange::all(Kind::Entry),
+            1 => KeyRange::Prefix(Kind::Entry, bound(2).slice(..1)),
+            _ => KeyRange::Bounds { kind: Kind::Entry, start: bound(2), end: bound(3) },
+        };
+
+        let now = state.revision().get();
+        let bounds = |what| {
+            let some = (draw(what) % (now + 3)).cast_signed() - 1;
+            [[0, 0], [0, 0], [some, 0], [0, some]][usize::from(draw(what + 1).to_le_bytes()[0] % 4)]
+        };
+        let past = Revision(now.saturating_sub(draw(4) % 60).max(1));
+        for revision in [None, (now > 0).then_some(past)] {
+            for (sort, descends) in
+                [(SortField::Key, false), (SortField::Created, false), (SortField::Created, true)]
+            {
+                let (modified, created) = (bounds(5), bounds(7));
+                let whole = Selection {
+                    revision,
+                    sort,
+                    descends,
+                    modified,
+                    created,
+                    ..Selection::default()
+                };
+                let (mut found, count, _) = read_after(&state, &writes, &keys, &whole);
+                largest = count.max(largest);
+
+                let counted = Selection { count_only: true, ..whole.clone() };
+                assert_eq!(read_after(&state, &writes, &keys, &counted), (vec![], count, false));
+
+                let limit = 1 + draw(9).to_le_bytes()[0] % 40;
+                let more = found.len() > limit.into();
+                found.truncate(limit.into());
+                let page = Selection { limit: limit.into(), ..whole };
+                assert_eq!(
+                    read_after(&state, &writes, &keys, &page),
+                    (found, count, more),
+                    "{step}"
+                );
+            }
+        }
+        let command = Command::Etcd(EtcdCommand::Txn(Txn::new(vec![], writes, vec![])));
+        apply(&mut state, Stamp::at(0), &command).outcome.result.unwrap();
+    }
+    assert!(largest > 200, "the ranges had {largest} keys at most");
+}
+
+#[test]
+fn a_page_and_the_ends_of_a_queue_visit_little_of_a_large_range() {
+    let mut state = state();
+    for number in 0..3_000_u64 {
+        let key = format!("q/{:x}", hash::fold(number, [0]));
+        let command = Command::Etcd(EtcdCommand::Txn(Txn::new(vec![], vec![put(&key, 0)], vec![])));
+        apply(&mut state, Stamp::at(0), &command).outcome.result.unwrap();
+    }
+    let keys = KeyRange::Prefix(Kind::Entry, "q/".into());
+    let oldest = Selection { sort: SortField::Created, limit: 1, ..Selection::default() };
+    let page = Selection { limit: 10, revision: Some(Revision(2_995)), ..Selection::default() };
+    read_after(&state, &[], &keys, &oldest);
+
+    let before = visited();
+    assert_eq!(read_after(&state, &[], &keys, &page).1, 2_995);
+    assert_eq!(read_after(&state, &[put("q/new", 0)], &keys, &oldest).0[0].created, Revision(1));
+    assert_eq!(newest_before(&state, &keys, Revision(1)), None);
+    assert_eq!(newest_before(&state, &keys, Revision(3_000)).unwrap().created, Revision(2_999));
+    assert!(visited() - before < 100, "{}", visited() - before);
+}
+
+#[test]
+fn a_write_that_counts_too_many_keys_is_rejected_as_if_it_had_read_them() {
+    let mut state = state();
+    let limit = Key::setting(&"transaction_reads_max".parse().unwrap());
+    crate::fixtures::accept(&mut state, &crate::fixtures::put(limit, Record::Setting("2".into())));
+    for key in ["a", "b", "c", "d", "e"] {
+        write(&mut state, put(key, 0)).unwrap();
+    }
+
+    let [whole, page] = [0, 1].map(|limit| {
+        let read =
+            Op::Range(KeyRange::all(Kind::Entry), Selection { limit, ..Selection::default() });
+        let command = Command::Etcd(EtcdCommand::Txn(Txn::new(vec![], vec![read], vec![])));
+        apply(&mut state, Stamp::at(0), &command).outcome.result.unwrap_err()
+    });
+    assert_eq!(page, whole);
 }
 
 #[test]

@@ -171,10 +171,8 @@ fn check_copies(
 ) -> Result<(), Rejection> {
     let name = &set.name;
     let mut room = 0_u64;
-    let is_copy = |worker: &Worker| worker.session.is_some() && set.is_served_by(worker);
-    for (worker, copy) in
-        state.all::<Worker>().filter(|(_, it)| is_copy(it) && state.counts_for(it, name))
-    {
+    let is_copy = |worker: &Worker| set.is_served_by(worker) && state.counts_for(worker, name);
+    for (worker, copy) in state.live_workers_of(name).filter(|(_, worker)| is_copy(worker)) {
         if !is_resizable(copy) {
             let why = format!(
                 "its copy {worker} is of an older release, was started before the cluster's upgrade, or lacks the option `resizable`"

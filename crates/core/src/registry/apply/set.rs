@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use super::{ownership, policy::Ending, resize};
+use super::{ownership, policy::Ending, resize, worker};
 use crate::{
     allocations::{
         apply::pool::check_source,
@@ -22,9 +22,10 @@ use crate::{
     store::{
         apply::draft::Draft,
         mutation::InternalMutation,
-        record::{Partition, PartitionState, Record, Worker},
+        record::{Partition, PartitionState, Record},
         rejection::{Reason, Rejection},
         reply::Reply,
+        size,
         state::State,
     },
 };
@@ -84,7 +85,8 @@ fn configured(state: &State, stored: &Set, change: &ShardSetOptions) -> Result<S
 
 /// Counts the capacity of a new record's workers in shards. They may have registered while a set of its name was a network.
 pub(crate) fn adopt_workers(draft: &mut Draft<'_>, name: &Name) {
-    for (id, worker) in draft.state().all::<Worker>() {
+    let state = draft.state();
+    for (id, worker) in state.live_workers_of(name).chain(state.down_workers_of(name)) {
         if set_of(worker).as_ref() == Some(name) {
             let adopted = counting_shards(worker.clone());
             if adopted != *worker {
@@ -316,7 +318,20 @@ pub(crate) fn delete(draft: &mut Draft<'_>, name: &Name) -> Result<Reply, Reject
     for (key, _) in draft.state().range(&KeyRange::in_network(Kind::Partition, name)) {
         ownership::delete_or_tombstone(draft, key);
     }
+    remove_down_workers(draft, name);
     Ok(Reply::Changed { changed: 1 })
+}
+
+/// Removes a set's workers that are down. The leader removes those that go down later, and those that would make this change too large.
+fn remove_down_workers(draft: &mut Draft<'_>, set: &Name) {
+    let mut bytes = 0;
+    for (name, record) in draft.state().down_workers_of(set) {
+        bytes += size::worker(record);
+        if bytes > draft.settings().command_bytes_max {
+            break;
+        }
+        worker::remove(draft, &name);
+    }
 }
 
 pub(crate) fn put(draft: &mut Draft<'_>, name: &Name, set: Set) {

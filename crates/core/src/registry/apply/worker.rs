@@ -20,7 +20,9 @@ use crate::{
         id::{Revision, SessionId},
         key::{Key, LoadId},
         label,
-        level::{Level, WITH_COMPONENTS, WITH_HEARTBEATS, WITH_REPORTS, WITH_ROOM},
+        level::{
+            Level, WITH_COMPONENTS, WITH_HEARTBEATS, WITH_REPLACED_WORKERS, WITH_REPORTS, WITH_ROOM,
+        },
         name::Name,
     },
     keys::apply::validate::ADDRESS_BYTES_MAX,
@@ -69,11 +71,7 @@ pub(crate) fn register(
         });
     }
     if known.is_none() {
-        let count = draft.workers() as u64 + 1;
-        let max = draft.settings().workers_max;
-        if count > max {
-            return Err(Rejection::limit("name", "workers_max", count, max));
-        }
+        make_room(draft)?;
     }
 
     let state = match &known {
@@ -100,6 +98,24 @@ pub(crate) fn register(
     }
     holding::check_owner(draft, &name, &worker, units);
     Ok(Reply::Done)
+}
+
+/// Makes room for a new name. Only live workers can keep it out, and `workers_max` still bounds the number of all records.
+fn make_room(draft: &mut Draft<'_>) -> Result<(), Rejection> {
+    let state = draft.state();
+    let max = draft.settings().workers_max;
+    let replaces = state.level() >= WITH_REPLACED_WORKERS;
+    let counted = if replaces { state.workers.live_count() } else { state.workers() };
+    if counted as u64 >= max {
+        return Err(Rejection::limit("name", "workers_max", counted as u64 + 1, max));
+    }
+
+    if state.workers() as u64 >= max
+        && let Some(oldest) = state.workers.longest_down()
+    {
+        remove(draft, &oldest);
+    }
+    Ok(())
 }
 
 /// Returns whether a worker is registered exactly so, and the command would change nothing.
@@ -155,7 +171,7 @@ fn check_units_of_host(
         return Ok(());
     };
     let account = |session| Some(state.session(session)?.attribution()?.account);
-    let neighbors = state.all::<Worker>().filter(|(name, worker)| {
+    let neighbors = state.live_workers().filter(|(name, worker)| {
         *name != command.name
             && worker.labels.get(HOST_LABEL) == Some(host)
             && worker.session.is_some_and(|session| account(session) == account(command.session))
@@ -409,11 +425,16 @@ pub(crate) fn leave(
         }
     }
 
+    remove(draft, name);
+    Ok(Reply::Done)
+}
+
+/// Deletes the records of a worker that owns nothing.
+pub(crate) fn remove(draft: &mut Draft<'_>, name: &Name) {
     draft.forget(&WorkerName(name));
     draft.forget(&WorkerUnits(name));
     draft.delete(&Key::worker(name));
     draft.delete(&Key::load(&LoadId::Worker(name.clone())));
-    Ok(Reply::Done)
 }
 
 /// Marks a worker as down because its session has ended.

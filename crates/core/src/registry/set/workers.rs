@@ -139,7 +139,11 @@ impl ShardSet {
     /// Counts the set's workers that have a session.
     #[must_use]
     pub fn running_workers(&self, state: &State) -> usize {
-        self.workers(state).iter().filter(|worker| worker.session.is_some()).count()
+        let prefix = self.worker_prefix();
+        let is_own = |(name, worker): &(Name, &Worker)| {
+            name.as_str().starts_with(&prefix) && self.is_served_by(worker)
+        };
+        state.live_workers_of(&self.name).filter(is_own).count()
     }
 
     /// Returns the label that its workers have.
@@ -218,6 +222,11 @@ pub fn knows_sets(worker: &Worker) -> bool {
 #[must_use]
 pub fn set_of(worker: &Worker) -> Option<Name> {
     Name::new(worker.labels.keys().find_map(|label| label.strip_prefix(LABEL_PREFIX))?).ok()
+}
+
+/// Returns all sets for which a worker has a label. Only a program that registers by itself can have several.
+pub(crate) fn sets_of(worker: &Worker) -> impl Iterator<Item = Name> {
+    worker.labels.keys().filter_map(|label| Name::new(label.strip_prefix(LABEL_PREFIX)?).ok())
 }
 
 /// Returns the record to store for a registration. Unless the worker's set is still a network, its capacity counts shards.

@@ -86,11 +86,6 @@ impl<'a> Draft<'a> {
         self.state.sessions().len()
     }
 
-    /// Returns the number of workers before the command.
-    pub(crate) fn workers(&self) -> usize {
-        self.state.workers()
-    }
-
     /// The id of a session that this command opens.
     pub(crate) fn session_id(&self) -> SessionId {
         SessionId { restore: self.state.identity().restore_epoch, revision: self.revision }
@@ -259,9 +254,12 @@ impl<'a> Draft<'a> {
         found
     }
 
-    /// Returns the number of keys in a range that the command has written or deleted.
-    pub(crate) fn changed_in(&self, range: &KeyRange) -> usize {
-        self.positions.range(&self.changes, range).count()
+    /// Returns the changes of the keys in a range that the command has written or deleted, in key order.
+    pub(crate) fn changes_in<'b>(
+        &'b self,
+        range: &'b KeyRange,
+    ) -> impl Iterator<Item = &'b Change> {
+        self.positions.range(&self.changes, range)
     }
 
     /// Returns the changes so far, including keys that this command created and deleted again.

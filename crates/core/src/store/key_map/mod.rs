@@ -6,6 +6,8 @@
 //!
 //! Invariants: no tree is empty; a clone shares all nodes, and a change copies only the shared ones on its path.
 
+mod by_creation;
+mod count;
 mod heads;
 mod node;
 #[cfg(test)]
@@ -14,6 +16,7 @@ mod walk;
 
 use std::{borrow::Cow, fmt, sync::Arc};
 
+pub(crate) use self::by_creation::Age;
 use self::node::Node;
 use crate::base::key::{Key, Kind};
 

@@ -3,9 +3,13 @@
 //! Invariants: all leaves have the same depth; only a root is ever empty. A branch's key is not greater than any
 //! key below it, and greater than all keys below the child before. It may outlive the entry that it was copied from.
 
-use std::{borrow::Cow, mem, sync::Arc};
+use std::{
+    borrow::Cow,
+    mem,
+    sync::{Arc, OnceLock},
+};
 
-use super::heads::Heads;
+use super::{by_creation::Span, heads::Heads};
 use crate::base::key::Key;
 
 /// A larger node needs less memory for each key, and more time for each copy.
@@ -19,6 +23,10 @@ pub(super) struct Node<V> {
     /// Copies of a node share its keys, until one gains or loses a key.
     keys: Arc<Vec<Key>>,
     pub(super) items: Items<V>,
+    /// The number of entries below this node.
+    len: usize,
+    /// When those entries were created, if a search has asked since the last change.
+    pub(super) span: OnceLock<Span>,
 }
 
 #[derive(Clone)]
@@ -29,7 +37,21 @@ pub(super) enum Items<V> {
 
 impl<V> Node<V> {
     fn new(keys: Vec<Key>, items: Items<V>) -> Self {
-        Self { heads: Heads::of(&keys), keys: Arc::new(keys), items }
+        let len = match &items {
+            Items::Values(values) => values.len(),
+            Items::Children(children) => children.iter().map(|child| child.len).sum(),
+        };
+        Self { heads: Heads::of(&keys), keys: Arc::new(keys), items, len, span: OnceLock::new() }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.len
+    }
+
+    /// Follows a change of the entries below this node, of which there are now `len`.
+    fn changed(&mut self, len: usize) {
+        self.len = len;
+        self.span = OnceLock::new();
     }
 
     pub(super) fn keys(&self) -> &[Key] {
@@ -84,7 +106,9 @@ impl<V> Node<V> {
             Items::Values(values) => Items::Values(split_sparingly(values, at)),
             Items::Children(children) => Items::Children(split_sparingly(children, at)),
         };
-        Self::new(keys, items)
+        let upper = Self::new(keys, items);
+        self.changed(self.len - upper.len);
+        upper
     }
 
     /// Adds a level to a root that has too many keys.
@@ -99,6 +123,7 @@ impl<V> Node<V> {
 
     /// Moves the entries of the next node into this one.
     fn append(&mut self, next: Self) {
+        self.changed(self.len + next.len);
         Arc::make_mut(&mut self.keys).extend(Arc::unwrap_or_clone(next.keys));
         self.heads = Heads::of(&self.keys);
         match (&mut self.items, next.items) {
@@ -113,7 +138,7 @@ impl<V: Clone> Node<V> {
     /// Returns whether the key is new. The caller must split this node if it then has too many keys.
     pub(super) fn insert(&mut self, key: Cow<'_, Key>, value: V) -> bool {
         let found = self.search(&key.bytes);
-        match (&mut self.items, found) {
+        let is_new = match (&mut self.items, found) {
             (Items::Values(values), Ok(at)) => {
                 values[at] = value;
                 false
@@ -141,13 +166,15 @@ impl<V: Clone> Node<V> {
                 }
                 is_new
             }
-        }
+        };
+        self.changed(self.len + usize::from(is_new));
+        is_new
     }
 
     /// Returns whether the key was present. The caller must remove this node if it is then empty.
     pub(super) fn remove(&mut self, bytes: &[u8]) -> bool {
         let found = self.search(bytes);
-        match (&mut self.items, found) {
+        let was_present = match (&mut self.items, found) {
             (Items::Values(_), Err(_)) => false,
             (Items::Values(values), Ok(at)) => {
                 values.remove(at);
@@ -162,7 +189,9 @@ impl<V: Clone> Node<V> {
                 }
                 was_present
             }
-        }
+        };
+        self.changed(self.len - usize::from(was_present));
+        was_present
     }
 
     /// Replaces a root that has one child by that child.

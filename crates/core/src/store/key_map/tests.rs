@@ -53,8 +53,12 @@ fn check<V>(node: &Node<V>) -> usize {
     let keys = node.keys();
     assert!((1..=KEYS_MAX).contains(&keys.len()) && keys.is_sorted_by(|a, b| a < b));
     assert!(keys.iter().enumerate().all(|(at, key)| node.search(&key.bytes) == Ok(at)));
-    let Items::Children(children) = &node.items else { return 1 };
+    let Items::Children(children) = &node.items else {
+        assert_eq!(node.len(), keys.len());
+        return 1;
+    };
 
+    assert_eq!(node.len(), children.iter().map(|child| child.len()).sum::<usize>());
     assert_eq!(children.len(), keys.len());
     for (at, child) in children.iter().enumerate() {
         assert_eq!(child.height() + 1, node.height());

@@ -9,7 +9,7 @@ use quorate_control::controller::balancer;
 use quorate_core::{
     Key, KeyRange, Kind, Name, Need, PartitionId, PartitionState, Record, State,
     internal::{Visible, partial},
-    registry::plan::{Explanation, Plan},
+    registry::plan::{Alternative, Explanation, Obstacle, Plan, Verdict},
 };
 use quorate_plan::{
     cluster::{BalancePolicy, ClusterError, ClusterView, explain},
@@ -65,10 +65,15 @@ impl<'a> PlacementQuery<'a> {
                 .ok_or_else(|| missing("partition", &why_absent(state, &id)))?;
             explained.leaving = releasing_owner(state, &id);
             if let Some(only) = only {
-                if cluster.worker(&only).is_none() {
+                let Some(worker) = state.worker(&only) else {
                     return Err(missing("worker", &format!("there is no worker {only}")));
-                }
+                };
                 explained.others.retain(|other| other.worker == only);
+                // The view leaves out workers that are down.
+                if worker.session.is_none() {
+                    let verdict = Verdict::Blocked(Obstacle::NotActive);
+                    explained.others.push(Alternative { worker: only, verdict });
+                }
             }
             explained.others.retain(|other| visible.may_read(&Key::worker(&other.worker)));
             Ok(explained)

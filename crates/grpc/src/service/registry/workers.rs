@@ -238,10 +238,9 @@ pub(super) async fn before_drain(
 /// Returns the workers that have a session and all of these labels, sorted by name.
 fn running_with(state: &State, labels: &BTreeMap<String, String>) -> Vec<Name> {
     let is_selected = |worker: &Worker| {
-        worker.session.is_some()
-            && labels.iter().all(|(label, value)| worker.labels.get(label) == Some(value))
+        labels.iter().all(|(label, value)| worker.labels.get(label) == Some(value))
     };
-    state.all::<Worker>().filter(|(_, worker)| is_selected(worker)).map(|(name, _)| name).collect()
+    state.live_workers().filter(|(_, worker)| is_selected(worker)).map(|(name, _)| name).collect()
 }
 
 fn none_selected(labels: &BTreeMap<String, String>) -> Status {

@@ -52,7 +52,7 @@ impl<'a> Unowned<'a> {
     /// Reads the workers.
     #[must_use]
     pub fn of(state: &'a State) -> Self {
-        let workers = state.all::<Worker>();
+        let workers = state.live_workers();
         Self {
             state,
             clearance: Clearance::of(state),

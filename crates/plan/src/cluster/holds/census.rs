@@ -5,7 +5,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use quorate_core::{
-    Name, State, WorkerState,
+    Key, Name, State, WorkerState,
     internal::{
         policy::{lifetime, of_partitions_where},
         timing::WAIT_MS_MAX,
@@ -29,7 +29,7 @@ pub(crate) struct Lost<'a> {
 /// The workers, with the labels that decide whether they can run some partitions.
 pub(crate) struct Roster<'a> {
     state: &'a State,
-    implied: Implied,
+    pub(crate) implied: Implied,
     pub(crate) workers: Vec<WorkerSpec>,
 }
 
@@ -61,10 +61,22 @@ impl<'a> Lost<'a> {
 }
 
 impl<'a> Roster<'a> {
-    /// Reads the workers.
+    /// Reads the live workers.
     pub(crate) fn of(state: &'a State) -> Self {
         let implied = Implied::of(state);
         Self { state, workers: from_state::workers(state, &implied), implied }
+    }
+
+    /// Reads the live workers and the `lost` ones.
+    pub(crate) fn with_lost(state: &'a State, lost: &Lost<'_>) -> Self {
+        let mut roster = Self::of(state);
+        for name in lost.since_ms.keys() {
+            if let Some(found) = from_state::record(state, &Key::worker(name)) {
+                roster.workers.push(from_state::worker_spec(state, &roster.implied, found));
+            }
+        }
+        roster.workers.sort_by(|a, b| a.name.cmp(&b.name));
+        roster
     }
 
     /// Returns the labels that a partition requires.
@@ -78,7 +90,7 @@ impl<'a> Roster<'a> {
         active.filter(|it| it.has(labels)).map(|it| &it.name)
     }
 
-    /// Counts the workers that have these labels.
+    /// Counts the workers that have these labels. The roster must include the `lost` ones.
     pub(crate) fn census(&self, labels: &Labels, lost: &Lost<'_>) -> Census<'_> {
         let counts = |it: &&WorkerSpec| {
             it.state == WorkerState::Active || lost.since_ms.contains_key(&it.name)

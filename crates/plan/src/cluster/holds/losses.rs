@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
-    Name, PartitionId, State, Worker, WorkerState,
+    Name, PartitionId, State, WorkerState,
     internal::{
         owned_by,
         policy::{Standing, expects_worker, lifetime},
@@ -17,11 +17,7 @@ use super::{
     Cause, Holds, MassLoss, Remembered,
     census::{Census, Lost, Roster},
 };
-use crate::cluster::view::{
-    CountedAt,
-    fleets::Fleets,
-    from_state::{self, Implied, Reader},
-};
+use crate::cluster::view::{CountedAt, fleets::Fleets, from_state::Reader};
 
 /// Smaller fleets never count as having suffered a mass loss.
 const LARGE_FLEET: usize = 10;
@@ -35,16 +31,19 @@ impl Holds {
         unowned: &[Remembered<'_>],
         now_ms: u64,
     ) {
-        let down = state.all::<Worker>().filter(|(_, it)| it.state == WorkerState::Down);
-        if down.count() <= LARGE_FLEET / 2 {
+        if state.down_workers().nth(LARGE_FLEET / 2).is_none() {
             return;
         }
-        let Lost { since_ms: lost, samples } = Lost::of(state, now_ms);
-        if lost.len() <= LARGE_FLEET / 2 || !may_be_mass_loss(state, &lost, &samples) {
+        let lost = Lost::of(state, now_ms);
+        if lost.since_ms.len() <= LARGE_FLEET / 2 {
             return;
         }
-        let implied = Implied::of(state);
-        let mut workers = from_state::workers(state, &implied);
+        let roster = Roster::with_lost(state, &lost);
+        let Lost { since_ms: lost, samples } = lost;
+        if !may_be_mass_loss(&roster, &lost, &samples) {
+            return;
+        }
+        let Roster { implied, mut workers, .. } = roster;
         let was_active = workers.iter_mut().filter(|it| lost.contains_key(&it.name));
         was_active.for_each(|it| it.state = WorkerState::Active);
         let mut partitions = Reader::new(state, CountedAt::Target, &implied).partitions();
@@ -114,7 +113,7 @@ impl Holds {
         now_ms: u64,
     ) {
         let is_new = |name: &Name| now_ms < lifetime(state, name).registered_ms + wait_ms;
-        if unowned.is_empty() || !state.all::<Worker>().any(|(name, _)| is_new(&name)) {
+        if unowned.is_empty() || !state.live_workers().any(|(name, _)| is_new(&name)) {
             return;
         }
         let (roster, mut alike) = (Roster::of(state), BTreeMap::<_, Vec<_>>::new());
@@ -182,11 +181,10 @@ fn orphans<'a>(
 /// Rules out a mass loss without reading all partitions. If a lost worker could run a sampled partition, then all
 /// active workers that can are survivors of its fleet. A mass loss of n workers needs n with fewer than n survivors.
 fn may_be_mass_loss(
-    state: &State,
+    roster: &Roster<'_>,
     lost: &BTreeMap<&Name, u64>,
     samples: &[Remembered<'_>],
 ) -> bool {
-    let roster = Roster::of(state);
     let gone: Vec<_> = roster.workers.iter().filter(|it| lost.contains_key(&it.name)).collect();
     let mut survivors = vec![0; gone.len()];
     for labels in samples.iter().map(|it| roster.requires(it)).collect::<BTreeSet<_>>() {

@@ -72,7 +72,8 @@ impl Holds {
             let turn = self.crash_loops.contains_key(id).then_some(record.crashed_ms);
             (alone_on(state, partition).is_none(), turn, u32::MAX - record.crashes)
         });
-        let (roster, lost) = (Roster::of(state), Lost::of(state, now_ms));
+        let lost = Lost::of(state, now_ms);
+        let roster = Roster::with_lost(state, &lost);
         let (mut benches, wanted) = (BTreeMap::new(), wanted_workers(state));
         for suspect in &prime {
             let bench = benches.entry(roster.requires(suspect)).or_insert_with_key(|labels| {
@@ -99,8 +100,9 @@ impl Holds {
     /// Keeps the suspects of a crashing network from its only live worker, while others restart. If each worker in turn got
     /// them all, their counts would never part, and one poison partition would look like a bad build for ever.
     fn await_company(&mut self, state: &State, suspects: &[Remembered<'_>], now_ms: u64) {
-        let roster = Roster::of(state);
-        let census = roster.census(&roster.requires(&suspects[0]), &Lost::of(state, now_ms));
+        let lost = Lost::of(state, now_ms);
+        let roster = Roster::with_lost(state, &lost);
+        let census = roster.census(&roster.requires(&suspects[0]), &lost);
         for (id, partition, record) in
             suspects.iter().filter(|_| census.live.len() == 1 && census.has_lost_most())
         {

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use quorate_core::{
-    Name, PartitionId, PartitionState, Requirement, Resources, State, Worker, WorkerState,
+    Name, PartitionId, PartitionState, Requirement, Resources, State, WorkerState,
     internal::{
         lease::tenant_of,
         needs::{Needs, is_outdated},
@@ -33,7 +33,7 @@ pub(super) struct Supply<'a> {
 
 impl<'a> Supply<'a> {
     pub(super) fn of(state: &'a State) -> Self {
-        let workers = state.all::<Worker>().filter(|(_, it)| it.state == WorkerState::Active);
+        let workers = state.live_workers().filter(|(_, it)| it.state == WorkerState::Active);
         let mut supply = Self {
             state,
             room: Room::of(state),

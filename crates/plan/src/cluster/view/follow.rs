@@ -189,8 +189,9 @@ impl ClusterView {
         }
         let implied = self.implied.as_ref().filter(|it| it.as_ref() == &Implied::of(state))?;
         let read = |name: Name| {
-            let spec = record(state, &Key::worker(&name)).map(|it| worker_spec(state, implied, it));
-            (name, spec)
+            let found = record::<Worker>(state, &Key::worker(&name));
+            let live = found.filter(|(_, worker, _)| worker.session.is_some());
+            (name, live.map(|found| worker_spec(state, implied, found)))
         };
         self.change_workers(workers.into_iter().map(read).collect());
         Some(Extent::Workers)

@@ -164,8 +164,7 @@ impl Implied {
     }
 
     pub(crate) fn of(state: &State) -> Self {
-        let all: Vec<&Worker> =
-            state.records_of(Kind::Worker).filter_map(|(_, it)| Worker::of(&it.value)).collect();
+        let all: Vec<&Worker> = state.distinct_workers().collect();
         let workers = || all.iter().copied();
         let is_restricted = |name: &Name| workers().any(|worker| !state.may_run(worker, name));
         let names = if state.has_accounts() { shard_set::names(state) } else { Vec::new() };
@@ -209,8 +208,10 @@ fn claimed_components(state: &State) -> BTreeMap<Name, BTreeSet<String>> {
     claimed
 }
 
+/// Returns the workers that have a session. One that is down owns nothing and takes nothing, so a view leaves it out.
 pub(crate) fn workers(state: &State, implied: &Implied) -> Vec<WorkerSpec> {
-    records(state).map(|it| worker_spec(state, implied, it)).collect()
+    let live = state.live_workers().filter_map(|(name, _)| record(state, &Key::worker(&name)));
+    live.map(|found| worker_spec(state, implied, found)).collect()
 }
 
 pub(crate) fn worker_spec(
