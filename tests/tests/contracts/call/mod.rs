@@ -1,5 +1,6 @@
-//! What all calls share: errors, limits and overload.
+//! What all calls share: errors, limits, overload and cost.
 
+mod cost;
 mod errors;
 mod interface;
 mod overload;
