@@ -57,7 +57,13 @@ pub use crate::{
         policies::{Drain, cordon_serving, cordons_wait_for_room, drain_serving},
         standbys::{preview_loss, resize},
     },
-    sessions::locks::own_session::{lock_in_new_session, lock_in_own_session},
+    sessions::{
+        job::{job_field, job_of},
+        locks::{
+            contenders::{ListLocks, list_locks},
+            own_session::{lock_in_new_session, lock_in_own_session},
+        },
+    },
     streams::{
         mirror::{Mirror, Records, Update},
         views::watch::{load_snapshot, view_filter, watch_from_snapshot},
@@ -109,6 +115,8 @@ pub struct Embedding {
     pub in_process: Option<Connect>,
     /// The embedded coordinator, for the calls that need no encoding.
     pub direct: Option<Arc<dyn Direct>>,
+    /// The program that the client's sessions name as their holder, if that is not this process.
+    pub job: Option<quorate_core::Job>,
 }
 
 impl Embedding {

@@ -7,7 +7,9 @@ use futures::future::join_all;
 use quorate_client::{
     Client, ClientConfig, Error,
     access::security::{Files, Security},
+    internal::Embedding,
 };
+use quorate_core::Job;
 
 use crate::{
     args::{Global, Secured},
@@ -57,9 +59,24 @@ impl Context {
     /// # Errors
     /// Fails if the endpoints are invalid.
     pub(crate) fn client(&self) -> Result<Client> {
+        self.client_in(&Embedding::default())
+    }
+
+    /// Like [`Self::client`], with sessions that name `job` as their holder.
+    ///
+    /// # Errors
+    /// Fails if the endpoints are invalid.
+    pub(crate) fn client_for(&self, job: Job) -> Result<Client> {
+        let mut embedding = Embedding::default();
+        embedding.job = Some(job);
+        self.client_in(&embedding)
+    }
+
+    fn client_in(&self, embedding: &Embedding) -> Result<Client> {
         let mut config = self.client_config();
         config.exactly_once = self.global.exactly_once;
-        self.client_of(config).map_err(|error| self.explain(&error))
+        let client = embedding.client(config, self.security.clone());
+        Ok(self.closed_at_end(client.map_err(|error| self.explain(&error))?))
     }
 
     /// Creates a client with `config`, which is closed when the command ends.
@@ -67,10 +84,13 @@ impl Context {
     /// # Errors
     /// Fails if the endpoints are invalid.
     pub(crate) fn client_of(&self, config: ClientConfig) -> Result<Client, Error> {
-        let client = Client::secured(config, self.security.clone())?;
+        Ok(self.closed_at_end(Client::secured(config, self.security.clone())?))
+    }
+
+    fn closed_at_end(&self, client: Client) -> Client {
         let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
         clients.push(client.clone());
-        Ok(client)
+        client
     }
 
     /// Closes the clients' sessions. A session that cannot be closed expires after its TTL.

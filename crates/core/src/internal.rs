@@ -50,10 +50,15 @@ pub use crate::{
     },
     sessions::{
         apply::eviction::{Eviction, is_evicted},
-        protection::{close_or_evict, protected},
+        locks::{Contender, Recipe, contenders},
+        protection::{close_or_evict, held_by, job_of_session, protected},
         requests::accounts::AccountUsage,
     },
-    store::{rewind::rewound, size::process as process_bytes},
+    store::{
+        history::of_key::{changes_of, went_down_at},
+        rewind::rewound,
+        size::process as process_bytes,
+    },
     streams::notice::record::ACTION_PREFIX,
 };
 

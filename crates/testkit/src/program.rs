@@ -108,6 +108,8 @@ impl SimProgram {
         change(&mut config);
         let (network, end, timeouts) = (self.network.clone(), self.end, config.clone());
         let mut embedding = Embedding::default();
+        // The names of the user and the machine would change the size of log entries, and so the course of a seed.
+        embedding.job = Some(quorate_core::Job::default());
         embedding.in_process = Some(Arc::new(move |endpoint: &Endpoint| {
             let server = match endpoint.as_str() {
                 BALANCER => Server::Balancer,

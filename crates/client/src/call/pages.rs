@@ -75,6 +75,7 @@ lists! {
     Access(ListAccessRequest) -> ListAccessResponse { roles, accounts }
     Quotas(ListQuotasRequest) -> ListQuotasResponse { quotas }
     ShardSets(ListShardSetsRequest) -> ListShardSetsResponse { shard_sets }
+    Locks(ListLocksRequest) -> ListLocksResponse { contenders }
 }
 
 /// A list whose own RPC returns a limited part, and continues after a key.

@@ -2,6 +2,7 @@
 
 pub mod evictions;
 pub(crate) mod exactly_once;
+pub(crate) mod job;
 pub mod locks;
 pub mod session;
 

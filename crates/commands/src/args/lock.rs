@@ -1,4 +1,4 @@
-//! Arguments of `lock`.
+//! Arguments of `lock` and `locks`.
 
 use std::{ffi::OsString, time::Duration};
 
@@ -29,10 +29,39 @@ pub(crate) struct Lock {
     pub(crate) command: Vec<OsString>,
 }
 
+/// Lists holders and waiters.
+#[derive(Debug, Args)]
+#[command(after_help = LIST_EXAMPLES)]
+pub(crate) struct Locks {
+    /// Show only this lock, by the name that `quorate lock` takes [default: all locks and elections]
+    #[arg(value_name = "NAME", value_parser = values::name, conflicts_with = "prefix")]
+    pub(crate) name: Option<Name>,
+    /// Show only the locks whose keys begin with this prefix
+    #[arg(long, value_name = "PREFIX")]
+    pub(crate) prefix: Option<String>,
+}
+
+const LIST_EXAMPLES: &str = "\
+Prints each lock's holder, and then its waiters in the order in which they will get it. Elections
+and the locks of etcd's clients are listed too. A lock is shown by the prefix of its keys, such as
+lock/backup, and only if you may read those keys.
+
+QUEUED is the time since the client asked for the lock. CLIENT is its user, host and program, as
+the client has reported them, followed by its account and label. `quorate session evict` takes a
+lock away from its holder.
+
+Examples:
+  quorate locks
+  quorate locks backup
+  quorate locks --prefix elections/ --output json";
+
 const EXAMPLES: &str = "\
 Waits for the lock, runs the command in its own process group, and releases the lock when the
 command ends. Descendants that are still running then are stopped first: they get SIGTERM, and
 SIGKILL a quarter of the TTL later.
+
+`quorate locks` shows the holder and the waiters, each with its user, host, program and --label.
+The arguments of the command are never recorded.
 
 Exit code: that of the command (128 + N if signal N ended it); 1 if the lock was not free within
 --wait; 6 if the lock was lost while the command ran, because the cluster was unreachable for

@@ -50,7 +50,7 @@ pub(crate) use self::{
     history::History,
     import::{EtcdSource, ImportCommand, ImportEtcd},
     kv::{KvCommand, KvDelete, KvGet, KvImport, KvList, KvPut, KvTxn},
-    lock::Lock,
+    lock::{Lock, Locks},
     member::{MemberCommand, Rejoin, Replace},
     messages::{NetworkFailed, NetworkRequest, NetworkSend},
     network::{NetworkCommand, NetworkFile, NetworkGraph, NetworkPlan, PartitionCommand},
@@ -223,6 +223,8 @@ pub(crate) enum Command {
     Health,
     /// Take a lock, run a command, release the lock
     Lock(Lock),
+    /// List who holds each lock and who waits for it
+    Locks(Locks),
     /// Create, inspect, change and delete shard sets, hashed or named
     #[command(subcommand)]
     Shards(ShardsCommand),

@@ -19,7 +19,7 @@ const TASKS: [(&str, &[&str]); 6] = [
             "network",
         ],
     ),
-    ("Keys, locks and resources", &["kv", "lock", "session", "pool", "allocation"]),
+    ("Keys, locks and resources", &["kv", "lock", "locks", "session", "pool", "allocation"]),
     ("Back up and recover", &["snapshot", "recover", "choose", "import"]),
     ("Access and tools", &["certificate", "account", "role", "whoami", "bench", "completions"]),
 ];

@@ -1,11 +1,11 @@
-//! `lock`: runs a command while a lock is held.
+//! `lock` runs a command while a lock is held, and `locks` lists holders and waiters.
 
-use std::{pin::pin, process::ExitCode};
+use std::{path::Path, pin::pin, process::ExitCode};
 
 use anyhow::{Context as _, Result};
 use quorate_client::{
-    LockError, SessionOptions,
-    internal::{close_sessions, lock_in_new_session},
+    LockError, Reason, SessionOptions,
+    internal::{close_sessions, job_of, list_locks, lock_in_new_session},
 };
 use quorate_core::internal::LOCKS;
 use tokio::sync::watch;
@@ -15,17 +15,21 @@ use super::{
     leased::{Leased, Signals},
 };
 use crate::{
-    args::Lock as Args,
+    args::{DEFAULT_LABEL, Lock as Args, Locks},
     failure::{Exit, Failure},
-    output::note,
+    output::{locks::ContenderRow, note},
 };
 
 /// Acquires the lock, runs the command, and returns the command's exit code.
 pub(super) async fn run(context: &Context, args: Args) -> Result<ExitCode> {
     let mut signals = Signals::install().context("cannot handle signals")?;
-    let client = context.client()?;
+    let client = context.client_for(job_of(Path::new(&args.command[0])))?;
     let what = format!("lock {}", args.name);
-    let options = SessionOptions { label: Some(what.clone()), ..SessionOptions::new(args.ttl) };
+    let label = match context.global.label.as_str() {
+        DEFAULT_LABEL => &what,
+        given => given,
+    };
+    let options = SessionOptions { label: Some(label.to_owned()), ..SessionOptions::new(args.ttl) };
     let name = format!("{LOCKS}{}", args.name);
     let mut acquire = pin!(lock_in_new_session(&client, options, &name, args.wait));
     let lock = tokio::select! {
@@ -63,13 +67,34 @@ pub(super) async fn run(context: &Context, args: Args) -> Result<ExitCode> {
     result
 }
 
+/// Lists the holders and waiters of locks and elections.
+pub(super) async fn list(context: &Context, args: Locks) -> Result<()> {
+    let prefix = match &args.name {
+        Some(name) => format!("{LOCKS}{name}/"),
+        None => args.prefix.unwrap_or_default(),
+    };
+    let listed = list_locks(&context.client()?, prefix.clone().into()).await;
+    let found = listed.map_err(|error| match error.reason() {
+        // Any prefix is valid, so the coordinator does not know this list.
+        Some(Reason::InvalidField) => {
+            let prefix = if prefix.is_empty() { LOCKS } else { &prefix };
+            Failure::rejected("coordinators before 0.7.0 cannot list locks")
+                .hint(format!(
+                    "`quorate kv list {prefix}` shows the keys of their holders and waiters"
+                ))
+                .into()
+        }
+        _ => context.explain(&error),
+    })?;
+    context.output.rows(&found.value.into_iter().map(ContenderRow::new).collect::<Vec<_>>())
+}
+
 fn not_taken(context: &Context, args: &Args, error: &LockError) -> anyhow::Error {
     match error {
         LockError::Timeout => {
             let message = format!("lock {} is held by another client", args.name);
-            let key = format!("{LOCKS}{}/", args.name);
             Failure::rejected(message)
-                .hint(format!("`quorate kv list {key}` shows its holder and its waiters"))
+                .hint(format!("`quorate locks {}` shows its holder and its waiters", args.name))
                 .into()
         }
         LockError::Call(error) => context.explain(error),

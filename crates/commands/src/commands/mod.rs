@@ -117,6 +117,7 @@ async fn dispatch(context: &Context, command: Command) -> Result<ExitCode> {
         Command::Recover(args) => recover::run(context, args).await,
         Command::Choose(args) => choose::run(context, args).await,
         Command::Import(command) => import::run(context, command).await,
+        Command::Locks(args) => lock::list(context, args).await,
         Command::Session(command) => session::run(context, command).await,
         Command::Role(command) => access::run_role(context, command).await,
         Command::Account(command) => access::run_account(context, command).await,

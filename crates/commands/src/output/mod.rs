@@ -18,6 +18,7 @@ pub(crate) mod failover;
 pub(crate) mod followed;
 pub(crate) mod graph;
 pub(crate) mod links;
+pub(crate) mod locks;
 pub(crate) mod notices;
 pub(crate) mod observed;
 pub(crate) mod plan;

@@ -246,12 +246,16 @@ impl Row for ExplainedAllocationRow {
 impl JobFields {
     /// Formats it as `USER@HOST PROGRAM H:MM:SS`.
     fn describe(&self) -> String {
-        let time = self.started_ms.map(seconds_since);
-        let time = time.map(|it| format!(" {}:{:02}:{:02}", it / 3_600, it / 60 % 60, it % 60));
-        let job =
-            format!("{}@{} {}{}", self.user, self.host, self.program, time.unwrap_or_default());
-        text::cell(job.as_bytes())
+        let job = text::job(&self.user, &self.host, &self.program);
+        let time = self.started_ms.map(time_since).unwrap_or_default();
+        text::cell(words(&[&job, &time]).as_bytes())
     }
+}
+
+/// Formats the time since a moment as `H:MM:SS`.
+pub(super) fn time_since(unix_ms: u64) -> String {
+    let seconds = seconds_since(unix_ms);
+    format!("{}:{:02}:{:02}", seconds / 3_600, seconds / 60 % 60, seconds % 60)
 }
 
 fn seconds_since(unix_ms: u64) -> u64 {

@@ -55,6 +55,12 @@ pub(crate) fn count(number: u64, noun: &str) -> String {
     format!("{number} {noun}{ending}")
 }
 
+/// Formats a job as `USER@HOST PROGRAM`, without the parts that are unknown.
+pub(crate) fn job(user: &str, host: &str, program: &str) -> String {
+    let at = if user.is_empty() || host.is_empty() { "" } else { "@" };
+    format!("{user}{at}{host} {program}").trim().to_owned()
+}
+
 /// Returns the text, or a dash if it is absent.
 pub(crate) fn or_dash(text: Option<&str>) -> String {
     text.unwrap_or("-").to_owned()

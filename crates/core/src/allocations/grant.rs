@@ -71,7 +71,7 @@ extensible! {
 }
 
 extensible! {
-    /// What runs under a lease, as its holder describes it. Nothing here is authenticated.
+    /// What runs under a lease or a session, as its holder describes it. Nothing here is authenticated. An empty field is unknown.
     pub struct Job {
         /// The user of the operating system.
         1 => user: String, since WITH_JOBS;
@@ -79,6 +79,16 @@ extensible! {
         2 => host: String, since WITH_JOBS;
         /// The name of the program, without its arguments.
         3 => program: String, since WITH_JOBS;
+    }
+}
+
+impl Job {
+    pub(crate) fn validate(&self) -> Result<(), crate::store::rejection::Rejection> {
+        use crate::keys::apply::validate::label;
+
+        label("job.user", &self.user)?;
+        label("job.host", &self.host)?;
+        label("job.program", &self.program)
     }
 }
 

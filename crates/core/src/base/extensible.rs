@@ -40,6 +40,12 @@ impl<T: Since> Since for Option<T> {
     }
 }
 
+impl<T: Since> Since for Box<T> {
+    fn since(&self) -> Level {
+        T::since(self)
+    }
+}
+
 impl<T: Since> Since for BTreeMap<Name, T> {
     fn since(&self) -> Level {
         self.values().map(T::since).fold(Level::OLDEST, Level::max)

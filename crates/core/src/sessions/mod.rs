@@ -28,10 +28,12 @@
 //!
 //! `session_records` is the index of what each session holds. `requests` stores the cached replies,
 //! and `apply::exactly_once` has the rules for them. `provisional` lets a session open together
-//! with its first write, and `protection` keeps other clients from closing it.
+//! with its first write, and `protection` keeps other clients from closing it. `locks` finds the sessions that hold a lock
+//! or wait for it.
 
 pub(crate) mod apply;
 pub(crate) mod invariant;
+pub(crate) mod locks;
 pub(crate) mod protection;
 pub(crate) mod provisional;
 pub(crate) mod requests;

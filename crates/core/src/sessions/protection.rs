@@ -5,6 +5,7 @@
 //! closes it. This prevents mistakes. It is no access control, which accounts provide.
 
 use crate::{
+    allocations::grant::Job,
     base::{id::SessionId, level::WITH_PROTECTED_SESSIONS},
     sessions::{
         apply::{eviction::Eviction, session},
@@ -27,13 +28,31 @@ pub fn protected(state: &State, open: Command) -> Command {
     }
     match open {
         Command::OpenSession { ttl_ms, label } => {
-            Command::OpenProtectedSession { provisional: None, ttl_ms, label }
+            Command::OpenProtectedSession { provisional: None, ttl_ms, label, job: None }
         }
-        Command::OpenSessionOnce { provisional, ttl_ms, label } => {
-            Command::OpenProtectedSession { provisional: Some(provisional), ttl_ms, label }
-        }
+        Command::OpenSessionOnce { provisional, ttl_ms, label } => Command::OpenProtectedSession {
+            provisional: Some(provisional),
+            ttl_ms,
+            label,
+            job: None,
+        },
         other => other,
     }
+}
+
+/// Makes a command from [`protected`] record the job that holds the session. Below its feature level, the job is dropped.
+#[must_use]
+pub fn held_by(mut open: Command, holder: Job) -> Command {
+    if let Command::OpenProtectedSession { job, .. } = &mut open {
+        *job = Some(Box::new(holder));
+    }
+    open
+}
+
+/// Returns the job that holds a session, if it has described itself.
+#[must_use]
+pub fn job_of_session(state: &State, id: SessionId) -> Option<&Job> {
+    state.policy(&id)?.job.as_deref()
 }
 
 /// Returns the command for a client that wants a session closed, and does not say that its holder has stopped.
@@ -52,14 +71,22 @@ pub(crate) fn open(
     provisional: Option<SessionId>,
     ttl_ms: u64,
     label: &str,
+    job: Option<&Job>,
     origin: &Origin,
 ) -> Result<Reply, Rejection> {
+    if let Some(job) = job {
+        job.validate()?;
+    }
+
     let reply = match provisional {
         Some(provisional) => provisional::open(draft, provisional, ttl_ms, label, origin)?,
         None => session::open(draft, ttl_ms, label, origin)?,
     };
     if let Reply::OpenSession { id, .. } = &reply {
-        draft.remember(id, |facts| facts.is_protected = true);
+        draft.remember(id, |facts| {
+            facts.is_protected = true;
+            facts.job = job.cloned().map(Box::new);
+        });
     }
     Ok(reply)
 }

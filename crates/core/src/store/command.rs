@@ -270,6 +270,8 @@ pub enum Command {
         ttl_ms: u64,
         /// A label that identifies the client. May be empty.
         label: String,
+        /// The program that holds the session, if it has described itself.
+        job: Option<Box<crate::allocations::grant::Job>>,
     },
     /// Creates, changes or deletes a shard set.
     Set(SetCommand),

@@ -96,8 +96,11 @@ fn event(part: &Part) -> String {
     text
 }
 
+/// The response began with the status 200, so the event has the one that a new request would get.
 fn error(status: &Status) -> String {
-    format!("event: error\ndata: {}\n\n", failure::value(status))
+    let mut details = failure::value(status);
+    details["status"] = failure::http_status(status.code()).as_u16().into();
+    format!("event: error\ndata: {details}\n\n")
 }
 
 #[cfg(test)]

@@ -268,6 +268,7 @@ async fn opening_and_closing_a_session_record_the_label_and_reason() {
         ttl_ms: 60_000,
         label: "holder".into(),
         protect: true,
+        job: None,
         context: context("maintenance"),
     };
     let opened = clients[0].session.clone().open(request).await.unwrap().into_inner();
@@ -287,6 +288,7 @@ async fn opening_and_closing_a_session_record_the_label_and_reason() {
         ttl_ms: 60_000,
         label: String::new(),
         protect: false,
+        job: None,
         context: context(&"x".repeat(1_025)),
     };
     let refused = clients[0].session.clone().open(request).await.unwrap_err();

@@ -193,6 +193,58 @@ async fn roles_apply_to_the_http_api() {
     cluster.shutdown().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn an_idle_stream_ends_with_an_error_when_its_permission_or_token_is_taken_away() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = secured::secured_cluster(dir.path(), 1, SecurityMode::Tls, &["alice"]).await;
+    let admin = secured::client(&cluster, secured::of_client(dir.path(), "alice"));
+    let nobody = Security::read(Files { ca: dir.path().join("alice.ca"), own: None }).unwrap();
+    let address = cluster.node(1).metrics_address();
+    let streams = [
+        ("watch", json!({ "filter": { "kinds": ["entry"], "key_prefix": "orders/" } })),
+        (
+            "watch",
+            json!({ "snapshot": true, "resync": true, "filter": { "kinds": ["pool", "grant"] } }),
+        ),
+        ("cluster/vitals", json!({})),
+    ];
+
+    for (status, reason) in [(403, "PERMISSION_DENIED"), (401, "UNAUTHENTICATED")] {
+        secured::grant(&admin, "web", &["read keys:orders/*", "read pools", "read members"]).await;
+        let id = format!("t{status}");
+        let secret = super::access::token(&admin, "web", &id, secured::DAY).await;
+        let host = format!("Host: {address}");
+        let token = format!("Authorization: Bearer {}", &*secret.reveal());
+        let mut readers = Vec::new();
+        for (path, request) in &streams {
+            let what = format!("POST /v1/{path}");
+            let body = request.to_string();
+            let stream =
+                secured::send_request(address, &nobody, &what, &[&host, &token], &body).await;
+            let mut lines = BufReader::new(stream).lines();
+            assert_eq!(lines.next_line().await.unwrap().unwrap(), "HTTP/1.1 200 OK");
+            readers.push(lines);
+        }
+
+        if status == 403 {
+            secured::grant(&admin, "web", &["read keys:other/*"]).await;
+        } else {
+            let web = AccountName::new("web").unwrap();
+            admin.revoke_token(&web, &Name::new(id.as_str()).unwrap()).await.unwrap();
+        }
+        for mut lines in readers {
+            let last = soon("the error", async {
+                while lines.next_line().await.unwrap().expect("an error") != "event: error" {}
+                lines.next_line().await.unwrap().unwrap()
+            });
+            let error: Value = serde_json::from_str(&last.await["data: ".len()..]).unwrap();
+            assert_eq!((&error["status"], &error["reason"]), (&json!(status), &json!(reason)));
+        }
+    }
+    cluster.shutdown().await;
+}
+
 /// More is written than the socket buffers hold. The reader blocks no writer, and misses nothing.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]

@@ -109,6 +109,28 @@ pub(crate) async fn ask_at(
     headers: &[&str],
     body: &str,
 ) -> (u16, String) {
+    let mut stream = send_request(address, security, what, headers, body).await;
+    let mut answer = String::new();
+    // A stream does not end, so reading stops after its first data.
+    while !has_event(&answer) && !has_result(&answer) {
+        let mut bytes = vec![0; 1 << 16];
+        match stream.read(&mut bytes).await.unwrap() {
+            0 => break,
+            count => answer += &String::from_utf8_lossy(&bytes[..count]),
+        }
+    }
+    let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+    (head.split(' ').nth(1).unwrap().parse().unwrap(), body.to_owned())
+}
+
+/// Sends a request, and returns the connection, from which its response can be read.
+pub(crate) async fn send_request(
+    address: SocketAddr,
+    security: &Security,
+    what: &str,
+    headers: &[&str],
+    body: &str,
+) -> impl tokio::io::AsyncRead + Unpin + use<> {
     let mut tcp = HttpConnector::new();
     tcp.set_nodelay(true);
     let mut connector = match security.certificates() {
@@ -121,18 +143,9 @@ pub(crate) async fn ask_at(
     let request = format!(
         "{what} HTTP/1.1\r\n{headers}Connection: close\r\nContent-Length: {length}\r\n\r\n{body}"
     );
-    let (mut stream, mut answer) = (stream.into_inner(), String::new());
+    let mut stream = stream.into_inner();
     stream.write_all(request.as_bytes()).await.unwrap();
-    // A stream does not end, so reading stops after its first data.
-    while !has_event(&answer) && !has_result(&answer) {
-        let mut bytes = vec![0; 1 << 16];
-        match stream.read(&mut bytes).await.unwrap() {
-            0 => break,
-            count => answer += &String::from_utf8_lossy(&bytes[..count]),
-        }
-    }
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap();
-    (head.split(' ').nth(1).unwrap().parse().unwrap(), body.to_owned())
+    stream
 }
 
 fn has_event(response: &str) -> bool {

@@ -16,7 +16,12 @@ use crate::{
 };
 
 /// Calls a member with a request in the JSON form of the HTTP API.
-async fn call(cluster: &SimCluster, member: u64, method: &str, request: &Value) -> Value {
+pub(super) async fn call(
+    cluster: &SimCluster,
+    member: u64,
+    method: &str,
+    request: &Value,
+) -> Value {
     must(&cluster.channel(MemberId(member)), method, request.clone()).await
 }
 
@@ -47,12 +52,12 @@ async fn populate(cluster: &SimCluster, name: &str, session: &Value) {
     }
 }
 
-async fn open_session(cluster: &SimCluster) -> Value {
+pub(super) async fn open_session(cluster: &SimCluster) -> Value {
     call(cluster, 1, "session/open", &json!({ "ttl_ms": 600_000 })).await["session"].take()
 }
 
 /// Returns the session of the workers `a` and `b`, which own all partitions.
-async fn populated(cluster: &SimCluster) -> Value {
+pub(super) async fn populated(cluster: &SimCluster) -> Value {
     // A second session, so that their list has two pages.
     open_session(cluster).await;
     let session = open_session(cluster).await;

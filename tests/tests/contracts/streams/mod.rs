@@ -2,6 +2,7 @@
 
 mod ends;
 pub(crate) mod lists;
+mod operators;
 mod views;
 
 use std::{collections::BTreeMap, time::Duration};

@@ -65,13 +65,31 @@ fn the_queue_is_kept(cluster: &Cluster) {
         let ran = cluster.run(&["lock", "c", "--wait", wait, "--", "echo", "never"]);
         ran.fails(1, &["held by another"]);
     }
-    let mut second = lock(cluster, &["c", "--", "echo", "second"]);
+    let mut waiter = command();
+    waiter.env_remove("USER").env_remove("LOGNAME");
+    waiter.args(["--endpoints", &cluster.endpoints, "lock", "c", "--label", "nightly"]);
+    let mut second = Running::start(waiter.args(["--", "echo", "second"]));
     until_blocking("it waits", || cluster.json(&["kv", "list", "lock/c"]).len() == 2);
+    the_holder_and_the_waiter_are_listed(cluster);
     assert!(second.child.try_wait().unwrap().is_none());
     fs::write(&pipe, "now\n").unwrap();
     assert_eq!(first.line().as_deref(), Some("done"));
     assert_eq!(second.line().as_deref(), Some("second"));
     assert!(first.ended().success() && second.ended().success());
+}
+
+fn the_holder_and_the_waiter_are_listed(cluster: &Cluster) {
+    let rows = cluster.json(&["locks", "c"]);
+    let shown = |row: &Value| ["position", "program", "label"].map(|name| row[name].to_string());
+    let shown: Vec<_> = rows.iter().map(|row| shown(row).join(" ")).collect();
+    assert_eq!(shown, [r#"0 "sh" "lock c""#, r#"1 "echo" "nightly""#]);
+    assert!(rows[1]["user"].is_null() && rows[1]["host"].is_string(), "{}", rows[1]);
+
+    let table = cluster.run(&["locks", "--wide"]);
+    let table = table.text(0);
+    let waiter = format!("  {} echo (nightly)", rows[1]["host"].as_str().unwrap());
+    assert!(table.contains("waits #1") && table.contains(&waiter), "{table}");
+    assert!(!table.contains("second"), "no argument is recorded: {table}");
 }
 
 fn a_broken_lock_stops_the_whole_group(cluster: &Cluster) {

@@ -11,6 +11,7 @@
 //!
 //! This module must know no more about the cluster than any other user of [`crate::Client`].
 
+pub(crate) mod contenders;
 mod election;
 mod lock;
 pub(crate) mod own_session;

@@ -47,6 +47,7 @@ use crate::{
     config::ClientConfig,
     error::{Error, ErrorKind},
     internal::Embedding,
+    sessions::job::own_job,
 };
 
 /// The lower bound of the default safety margin.
@@ -94,7 +95,8 @@ impl SessionOptions {
 }
 
 impl Client {
-    /// Opens a session and keeps it alive until it is closed or dropped.
+    /// Opens a session and keeps it alive until it is closed or dropped. The session records the names of this process's
+    /// user, host and executable, which `quorate locks` and the web UI show.
     ///
     /// ```no_run
     /// # async fn example(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
@@ -117,7 +119,8 @@ impl Client {
         let SessionOptions { ttl, label, margin } = options;
         let clock = self.config().clock.clone();
         let label = label.unwrap_or_else(|| self.config().label.clone());
-        let operation = OpenSession::new(ttl, label, clock);
+        let job = self.link().embedding.job.clone().unwrap_or_else(own_job);
+        let operation = OpenSession::new(ttl, label, clock).held_by(job);
         let t0 = operation.sent_at();
         let opened = Call::new(self, operation).await.map_err(Error::before_write)?.value;
         Ok(self.keep_session(opened.id, opened.ttl, margin, t0.get()))

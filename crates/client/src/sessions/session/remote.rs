@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use quorate_core::SessionId;
+use quorate_core::{Job, SessionId};
 use quorate_platform::{log, task::inherit};
 use quorate_proto::{
     ConvertError,
@@ -29,6 +29,7 @@ use crate::{
 pub(crate) struct OpenSession {
     ttl: Duration,
     label: String,
+    job: Option<Job>,
     clock: Arc<dyn Clock>,
     sent_at: SentAt,
 }
@@ -57,7 +58,12 @@ pub(crate) struct OpenedSession {
 
 impl OpenSession {
     pub(crate) fn new(ttl: Duration, label: String, clock: Arc<dyn Clock>) -> Self {
-        Self { ttl, label, clock, sent_at: SentAt::default() }
+        Self { ttl, label, job: None, clock, sent_at: SentAt::default() }
+    }
+
+    /// Names the program that holds the session, unless nothing is known of it.
+    pub(crate) fn held_by(self, job: Job) -> Self {
+        Self { job: (job != Job::default()).then_some(job), ..self }
     }
 
     /// Returns a handle that, after the call, holds the start time of the successful attempt.
@@ -81,6 +87,7 @@ impl Operation for OpenSession {
             ttl_ms,
             label: self.label.clone(),
             protect: true,
+            job: self.job.clone().map(Into::into),
             context: carried.context,
         }
     }

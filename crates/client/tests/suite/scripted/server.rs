@@ -294,6 +294,20 @@ impl v1::list_service_server::ListService for Script {
 
 #[async_trait]
 impl store::StoreService for Script {
+    async fn list_folder(
+        &self,
+        _: Request<v1::ListFolderRequest>,
+    ) -> Result<Response<v1::ListFolderResponse>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
+    async fn history(
+        &self,
+        _: Request<v1::KeyHistoryRequest>,
+    ) -> Result<Response<v1::KeyHistoryResponse>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
     type PipelineStream = stream::BoxStream<'static, Result<v1::PipelineResponse, Status>>;
 
     async fn timeline(
@@ -469,6 +483,13 @@ impl network::NetworkService for Script {
 
 #[async_trait]
 impl session::SessionService for Script {
+    async fn list_locks(
+        &self,
+        _: Request<v1::ListLocksRequest>,
+    ) -> Result<Response<v1::ListLocksResponse>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
     type KeepAliveStream = stream::BoxStream<'static, Result<v1::KeepAliveResponse, Status>>;
 
     async fn open(

@@ -1,18 +1,15 @@
 //! `pool run`: runs a command while it holds a grant.
 
-use std::{env, path::Path, process::ExitCode};
+use std::{path::Path, process::ExitCode};
 
 use anyhow::{Context as _, Result};
 use futures::FutureExt as _;
 use quorate_client::{
     AcquireError, LockLoss, SessionOptions,
     allocations::leases::Waiting,
-    internal::{close_sessions, for_job},
+    internal::{close_sessions, for_job, job_field, job_of},
 };
-use quorate_core::{
-    Job,
-    internal::lease::{JOB_FIELD_BYTES_MAX, command_variables},
-};
+use quorate_core::internal::lease::command_variables;
 use tokio::sync::watch;
 
 use super::usage::{follow_policy, report_use};
@@ -23,17 +20,18 @@ use crate::{
         leased::{Leased, Signals},
     },
     failure::Failure,
-    output::{note, pools::JOB_LABEL},
+    output::{note, pools::JOB_LABEL, text},
 };
 
 /// Acquires the grant, runs the command, and returns the command's exit code.
 pub(super) async fn run(context: &Context, args: PoolRun) -> Result<ExitCode> {
     let mut signals = Signals::install().context("cannot handle signals")?;
-    let client = context.client()?;
-    let job = job(&args);
+    let job = job_of(Path::new(&args.command[0]));
+    let client = context.client_for(job.clone())?;
     let label = Some(match context.global.label.as_str() {
         DEFAULT_LABEL => {
-            field(&format!("{JOB_LABEL}{}: {}@{} {}", args.pool, job.user, job.host, job.program))
+            let described = text::job(&job.user, &job.host, &job.program);
+            job_field(&format!("{JOB_LABEL}{}: {described}", args.pool))
         }
         given => given.to_owned(),
     });
@@ -83,27 +81,6 @@ pub(super) async fn run(context: &Context, args: PoolRun) -> Result<ExitCode> {
         ));
     }
     result
-}
-
-/// Describes the job. Its arguments are left out, since they may hold secrets.
-fn job(args: &PoolRun) -> Job {
-    let user = ["USER", "LOGNAME"].into_iter().find_map(|name| env::var(name).ok());
-    let program = args.command.first().and_then(|it| Path::new(it).file_name());
-
-    let mut job = Job::default();
-    job.user = field(&user.unwrap_or_else(|| rustix::process::getuid().as_raw().to_string()));
-    job.host = field(&quorate_platform::process::host_name());
-    job.program = field(&program.unwrap_or_default().to_string_lossy());
-    job
-}
-
-/// Makes any text valid as a label, or as a field of a job.
-fn field(text: &str) -> String {
-    let mut field = text.replace(char::is_control, "");
-    while field.len() > JOB_FIELD_BYTES_MAX {
-        field.pop();
-    }
-    field
 }
 
 fn waiting(wait: &Waiting) -> String {

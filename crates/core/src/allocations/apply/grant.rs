@@ -28,7 +28,6 @@ use crate::{
         key::{AllocationId, Key},
         level::WITH_NEEDS,
     },
-    keys::apply::validate,
     sessions::apply::{
         eviction::{self, Eviction},
         session,
@@ -83,10 +82,8 @@ fn acquire(
     }
 
     validate_amount(&amount)?;
-    if let Some(Job { user, host, program }) = job {
-        validate::label("job.user", user)?;
-        validate::label("job.host", host)?;
-        validate::label("job.program", program)?;
+    if let Some(job) = job {
+        job.validate()?;
     }
     check_satisfiable(state.pool(&pool).ok_or_else(|| pool::unknown(&pool))?, request)?;
 

@@ -231,6 +231,8 @@ pub(crate) const WITH_COMMON_DEFAULTS: Level = Level(13);
 pub(crate) const WITH_TOKENS_IN_REJECTIONS: Level = Level(13);
 /// From this level, a session can be protected from other clients, and can name the file lock that proves its holder's death.
 pub(crate) const WITH_PROTECTED_SESSIONS: Level = Level(13);
+/// From this level, a protected session can name the job that holds it.
+pub(crate) const WITH_SESSION_JOBS: Level = Level(13);
 /// From this level, the grant of a raw request lasts until its holder has let go, like that of a lease.
 pub(crate) const WITH_AWAITED_RAW_GRANTS: Level = Level(13);
 /// From this level, a network's options store the choice to drop what a full dead-letter queue cannot hold.

@@ -13,7 +13,7 @@ use super::{
     partition::PartitionFacts,
 };
 use crate::{
-    allocations::grant::Units,
+    allocations::grant::{Job, Units},
     base::{
         extensible::extensible,
         id::SessionId,
@@ -21,7 +21,7 @@ use crate::{
         level::{
             WITH_BREAKERS, WITH_GATE, WITH_HEARTBEATS, WITH_KEPT_LINEAGE, WITH_LINKS, WITH_NEEDS,
             WITH_POLICIES, WITH_PROTECTED_SESSIONS, WITH_REPLICAS, WITH_REPORTS, WITH_ROOM,
-            WITH_SERVING_DRAINS, WITH_SETS, WITH_STABLE_NUMBERS, WITH_TEAMS,
+            WITH_SERVING_DRAINS, WITH_SESSION_JOBS, WITH_SETS, WITH_STABLE_NUMBERS, WITH_TEAMS,
         },
         name::Name,
     },
@@ -102,6 +102,8 @@ pub struct SessionFacts {
     pub run_lock: String,
     /// Whether its worker is drained, and keeps the partitions for which no other has room.
     pub serves_while_drained: bool,
+    /// The program that holds it. Boxed, because the records of partitions have this part too.
+    pub job: Option<Box<Job>>,
 }
 
 extensible! {
@@ -142,6 +144,7 @@ extensible! {
         34 => next_partition, since WITH_STABLE_NUMBERS;
         35 => units, since WITH_NEEDS;
         36 => is_alone in partition, since WITH_NEEDS;
+        37 => job in session, since WITH_SESSION_JOBS;
     }
 }
 

@@ -282,8 +282,16 @@ fn evaluate(
         Command::OpenSessionOnce { provisional, ttl_ms, label } => {
             provisional::open(&mut draft, *provisional, *ttl_ms, label, origin)?
         }
-        Command::OpenProtectedSession { provisional, ttl_ms, label } => {
-            crate::sessions::protection::open(&mut draft, *provisional, *ttl_ms, label, origin)?
+        Command::OpenProtectedSession { provisional, ttl_ms, label, job } => {
+            let job = job.as_deref();
+            crate::sessions::protection::open(
+                &mut draft,
+                *provisional,
+                *ttl_ms,
+                label,
+                job,
+                origin,
+            )?
         }
         Command::CloseSession { id } => session::close(&mut draft, *id)?,
         Command::ExpireSession { id, term } => session::expire(&mut draft, at, *id, *term)?,

@@ -89,6 +89,15 @@ impl History {
         })
     }
 
+    /// Returns the last revision before `before` at which a key was deleted.
+    pub(super) fn last_deletion(&self, key: &Key, before: Revision) -> Option<Revision> {
+        let earlier = (key.clone(), Revision(0))..(key.clone(), before);
+        let single = self.deleted.by_key.range(earlier).next_back().map(|((_, at), _)| *at);
+
+        let deletes = |at: &Revision| self.change(key, *at).is_some_and(|it| it.current.is_none());
+        single.max(self.deleted.bulk.range(..before).rev().copied().find(deletes))
+    }
+
     /// Returns the connections and allocations of a partition that were deleted after `revision`.
     pub(crate) fn deleted_of(&self, id: &PartitionId, revision: Revision) -> Vec<Key> {
         let later =

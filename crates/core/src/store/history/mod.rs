@@ -14,6 +14,7 @@
 mod archive;
 mod deleted;
 pub(crate) mod gaps;
+pub(crate) mod of_key;
 pub(crate) mod versions;
 
 use std::sync::{Arc, OnceLock};

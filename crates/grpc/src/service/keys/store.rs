@@ -24,11 +24,14 @@ use tonic::{Request, Response, Status, Streaming, async_trait};
 use super::page::{Bounds, Detail, Page, page, records_max, room};
 use crate::{
     rpc::{framed, status::panicked},
-    service::call::{
-        caller::Caller,
-        pipeline::{self, Pipelines},
-        read::{Extent, Reader},
-        write::{Sender, Writer},
+    service::{
+        call::{
+            caller::Caller,
+            pipeline::{self, Pipelines},
+            read::{Extent, Reader},
+            write::{Sender, Writer},
+        },
+        streams::lists,
     },
 };
 
@@ -210,6 +213,20 @@ async fn read_in_turn(
 
 #[async_trait]
 impl StoreService for Store {
+    async fn list_folder(
+        &self,
+        request: Request<v1::ListFolderRequest>,
+    ) -> Result<Response<v1::ListFolderResponse>, Status> {
+        lists::first_page(&self.reader, request.get_ref().read, request).await
+    }
+
+    async fn history(
+        &self,
+        request: Request<v1::KeyHistoryRequest>,
+    ) -> Result<Response<v1::KeyHistoryResponse>, Status> {
+        lists::first_page(&self.reader, request.get_ref().read, request).await
+    }
+
     async fn timeline(
         &self,
         request: Request<v1::TimelineRequest>,

@@ -7,10 +7,10 @@ use prometheus::IntGauge;
 use quorate_control::coordinator::Coordinator;
 use quorate_core::{
     Command, Rejection, Reply, Session, SessionId, State,
-    internal::{authorize_holdings, close_or_evict},
+    internal::{authorize_holdings, close_or_evict, held_by},
 };
 use quorate_proto::{
-    ErrorDetails,
+    ConvertError, ErrorDetails,
     convert::write::required_session,
     v1::{self, session_service_server::SessionService},
 };
@@ -56,13 +56,19 @@ impl SessionService for Sessions {
         request: Request<v1::OpenSessionRequest>,
     ) -> Result<Response<v1::OpenSessionResponse>, Status> {
         let (request, caller) = self.writer.open(request);
-        let v1::OpenSessionRequest { ttl_ms, label, protect, context } = request;
+        let v1::OpenSessionRequest { ttl_ms, label, protect, job, context } = request;
+        if job.is_some() && !protect {
+            return Err(ConvertError::new("job", "requires protect").into());
+        }
         let sender = Sender::new(context, &(ttl_ms, &label), caller)?;
-        let command = match self.writer.opening(&sender) {
+        let mut command = match self.writer.opening(&sender) {
             Some(opening) => opening,
             None if protect => self.writer.open_protected(ttl_ms, label),
             None => Command::OpenSession { ttl_ms, label },
         };
+        if let Some(job) = job {
+            command = held_by(command, job.into());
+        }
         let (header, reply) = self.writer.commit(command, &sender).await?;
         let Reply::OpenSession { id, ttl_ms } = reply else { return Err(wrong_reply(&reply)) };
         let (header, session) = (Some(header.into()), Some(id.into()));
@@ -109,6 +115,13 @@ impl SessionService for Sessions {
         &self,
         request: Request<v1::ListSessionsRequest>,
     ) -> Result<Response<v1::ListSessionsResponse>, Status> {
+        lists::whole(&self.reader, request.get_ref().read, request).await
+    }
+
+    async fn list_locks(
+        &self,
+        request: Request<v1::ListLocksRequest>,
+    ) -> Result<Response<v1::ListLocksResponse>, Status> {
         lists::whole(&self.reader, request.get_ref().read, request).await
     }
 }

@@ -93,6 +93,7 @@ fn of_people(all: &mut Requests) {
         "Session/Close": CloseSessionRequest { session: session() };
         "Session/KeepAlive": KeepAliveRequest {};
         "Session/List": ListSessionsRequest {};
+        "Session/ListLocks": ListLocksRequest {};
         "Session/Open": OpenSessionRequest { ttl_ms: 10_000 };
         "Export/Entries": StatusRequest {};
         "Snapshot/Save": SaveSnapshotRequest {};
@@ -237,6 +238,8 @@ fn of_data(all: &mut Requests) {
         "Resource/Release": ReleaseAllocationRequest { allocation: "n/1".into() };
         "Resource/Request": RequestAllocationRequest { pool: n(), tenant: "unreserved".into(), holder: holder() };
         "Store/Delete": DeleteRequest { selector: selector() };
+        "Store/History": KeyHistoryRequest { key: "k".into() };
+        "Store/ListFolder": ListFolderRequest {};
         "Store/Pipeline": PipelineRequest { calls: vec![v1::PipelinedCall {
             cluster_id: 0,
             id: 1, timeout_ms: 5_000, request: Some(v1::pipelined_call::Request::Put(put()))

@@ -8,6 +8,8 @@
 //!
 //! Invariant: each page is authorized against the current state, never the retained one.
 
+mod keys;
+mod locks;
 mod networks;
 mod pager;
 mod quotas;
@@ -103,6 +105,18 @@ pub(crate) async fn whole<L: List>(
     request: Request<L>,
 ) -> Result<Response<L::Response>, Status> {
     unpaged(reader, options, request, |_, _| Pager::unbounded()).await
+}
+
+/// Serves as much of a list as fits one page. Its response must be able to say that there is more.
+pub(crate) async fn first_page<L: List>(
+    reader: &Reader,
+    options: Option<v1::ReadOptions>,
+    request: Request<L>,
+) -> Result<Response<L::Response>, Status> {
+    let items_max = request.get_ref().limit().unwrap_or(u32::MAX).min(DEFAULT_PAGE_SIZE) as usize;
+    let bytes_max = PAGE_BYTES_MAX.min(reader.response_bytes_max() / 2);
+    let pager = move |_: &State, _| Pager::new(Cursor::default(), items_max, bytes_max);
+    unpaged(reader, options, request, pager).await
 }
 
 /// Serves `ResourceService.ListAllocations`, which has limits but no token.
@@ -218,7 +232,7 @@ impl ListService for Lists {
         }
         let (options, page) = parse!(
             Range Networks Partitions Connections Workers Sessions Pools Allocations Holds Cordons
-            Loads Alerts Access Quotas ShardSets
+            Loads Alerts Access Quotas ShardSets Locks Folder
         );
         self.serve(Arc::new(page), options, &caller).await.map(Response::new)
     }

@@ -4,10 +4,11 @@ use std::{collections::BTreeSet, mem::take};
 
 use prost::Message as _;
 use quorate_core::{
-    AllocationId, Filter, Key, Name, PartitionId, Record, RecordValue as _, State,
+    AllocationId, Filter, Key, KeyRange, Name, Need, PartitionId, Record, RecordValue as _, State,
     internal::{
         shard_set::ShardSet,
-        view::{View, shard_of_key},
+        view::{Rows, View, shard_of_key},
+        went_down_at,
     },
     streams::view::{Grant, Path, Route},
 };
@@ -29,7 +30,10 @@ use super::{
 };
 use crate::{
     rpc::status,
-    service::{allocations::pools::wait_message, call::read::Reader},
+    service::{
+        allocations::pools::wait_message,
+        call::{caller::Caller, read::Reader},
+    },
 };
 
 /// Builds a [`Query`] from the fields that all three requests have.
@@ -63,6 +67,10 @@ pub(in crate::service) async fn routes(
     match request.only.clone() {
         Some(Only::Partition(text)) => select_partition(&mut filter, &text)?,
         Some(Only::Worker(text)) => filter.worker = Some(name(&text, "worker")?),
+        Some(Only::FormerOwner(text)) => {
+            let worker = name(&text, "former_owner")?;
+            return lost_routes(reader, &caller, request, filter, worker).await.map(Response::new);
+        }
         Some(Only::ShardKey(bytes)) => key = Some(bytes),
         Some(Only::Key(text)) => key = Some(text.into()),
         _ => {}
@@ -95,6 +103,72 @@ pub(in crate::service) async fn routes(
         Ok(response)
     };
     serve(reader, &caller, query, respond).await.map(Response::new)
+}
+
+/// Lists the routes that a worker had just before it went down, together with what they are now.
+async fn lost_routes(
+    reader: &Reader,
+    caller: &Caller,
+    mut request: v1::ListRoutesRequest,
+    mut filter: Filter,
+    worker: Name,
+) -> Result<v1::ListRoutesResponse, Status> {
+    only_at_present(true, request.at_revision, "former_owner")?;
+    let needs = [Need::read(KeyRange::Single(Key::worker(&worker)))];
+    let (view, header) = reader.view(request.read, caller, &needs).await?;
+    let exists = view.state.worker(&worker).is_some();
+    let lost = went_down_at(&view.state, &worker);
+    drop(view);
+
+    // A later page has the revision in its token, even if the worker has come back meanwhile.
+    let mut at_revision = 0;
+    if request.page_token.is_empty() {
+        if !exists {
+            return Err(ErrorDetails::new(Reason::NotFound, format!("no worker {worker}")).into());
+        }
+        let Some(lost) = lost else {
+            return Ok(v1::ListRoutesResponse {
+                header: Some(header.into()),
+                ..Default::default()
+            });
+        };
+        at_revision = lost.get() - 1;
+    }
+
+    filter.worker = Some(worker);
+    let with_holds = request.with_holds;
+    let cost = if with_holds { Cost::Cluster } else { Cost::Indexed };
+    let parent = set_or_network(&filter);
+    let query = Query { at_revision, ..query!(request, View::Routes, filter, parent, cost) };
+    let now_ms = reader.coordinator().now_ms();
+    let respond = move |listing: &Listing<'_>| {
+        let state = listing.state;
+        let lost = listing.at.next();
+        let (former_routes, next_page_token) =
+            listing.page(|row| Route::of(row).map(v1::Route::from));
+        let routes = present_routes(state, &former_routes);
+        Ok(v1::ListRoutesResponse {
+            header: Some(listing.header),
+            holds: if with_holds { holds(state, &routes, now_ms) } else { Vec::new() },
+            routes,
+            former_routes,
+            lost_revision: lost.get(),
+            lost_ms: state.history().from(lost).next().map_or(0, |event| event.time_ms),
+            next_page_token,
+        })
+    };
+    serve(reader, caller, query, respond).await
+}
+
+/// Returns the present routes of partitions that the caller may read.
+fn present_routes(state: &State, former: &[v1::Route]) -> Vec<v1::Route> {
+    let any_owner = Filter { kinds: vec![View::Routes.kind()], ..Filter::default() };
+    let rows = Rows::new(state, &any_owner, None);
+    let present = |route: &v1::Route| {
+        let key = Key::of::<Route>(&PartitionId::parse(&route.partition)?);
+        Route::of(&rows.get(&key, state.revision())?.value).map(v1::Route::from)
+    };
+    former.iter().filter_map(present).collect()
 }
 
 /// Serves `ResourceService.ListGrants`.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use quorate_core::{
     Key, KeyRange, Kind, Name, Need, Record, SessionId, State, Worker,
-    internal::{needs::units_of_worker, partial, policy::cordons},
+    internal::{job_of_session, needs::units_of_worker, partial, policy::cordons},
 };
 use quorate_plan::cluster::worker_loads;
 use quorate_proto::{
@@ -93,7 +93,7 @@ impl List for v1::ListSessionsRequest {
     }
 }
 
-fn session(state: &State, id: SessionId) -> Option<v1::SessionSummary> {
+pub(super) fn session(state: &State, id: SessionId) -> Option<v1::SessionSummary> {
     let session = state.session(id)?;
     Some(v1::SessionSummary {
         id: Some(id.into()),
@@ -101,6 +101,7 @@ fn session(state: &State, id: SessionId) -> Option<v1::SessionSummary> {
         label: session.own_label().to_owned(),
         account: session.account().unwrap_or_default().to_owned(),
         held: u32::try_from(state.bound_to(id)?.len()).unwrap_or(u32::MAX),
+        job: job_of_session(state, id).cloned().map(Into::into),
     })
 }
 

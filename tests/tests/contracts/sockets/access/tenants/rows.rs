@@ -146,6 +146,7 @@ fn of_views() -> Vec<Row> {
     rows! {
         Accounts "partition/list-routes" { "with_holds": true }
         Accounts "partition/list-routes" { "worker": "wb" }
+        Accounts "partition/list-routes" { "former_owner": "wb" }
         Owner "partition/list-routes" { "network": "payroll" }
         Owner "partition/list-routes" { "partition": "payroll/0" }
         Accounts "connection/list-paths" {}
@@ -167,6 +168,9 @@ fn of_store(world: &World) -> Vec<Row> {
     let token = Epoch::parse(epoch).unwrap().token();
     rows! {
         Owner "store/range" { "selector": "payroll/key" }
+        Owner "store/history" { "key": "payroll/key" }
+        Owner "store/list-folder" { "prefix": "payroll/" }
+        Operators "store/list-folder" {}
         Owner "store/range" { "selector": { "prefix": "networks/payroll/" }, "count_only": true }
         Operators "store/range" { "selector": { "bounds": { "start": "a", "end": "shop/z" } } }
         Owner "store/pipeline" { "calls": [{ "id": 1, "timeout_ms": 9_000, "range": key }] }
@@ -351,6 +355,9 @@ fn of_workers(world: &World) -> Vec<Row> {
         Owner "ownership/drain-serving" { "name": "wb" }
         Owner "worker/drain" { "name": "wb" }
         Accounts "session/list" {}
+        Accounts "session/list-locks" {}
+        Accounts "session/list-locks" { "page_size": 1 }
+        Owner "session/list-locks" { "prefix": "payroll/" }
         Accounts "session/open" { "ttl_ms": 600_000 }
         Owner "session/keep-alive" { "sessions": [foreign] }
         Operators "session/keep-alive" { "sessions": [world.deleted.session] }

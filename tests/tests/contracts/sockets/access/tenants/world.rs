@@ -81,7 +81,7 @@ impl Caller {
         Self { name, channel, security: of_client(dir, name), session }
     }
 
-    /// Creates the tenant's worker, key, pool and networks, one of which no worker can run.
+    /// Creates the tenant's worker, key, lock, pool and networks, one of which no worker can run.
     async fn move_in(&self, worker: &str, content: &str) {
         let Self { name, channel, session, .. } = self;
         let mut unplaced = spec(content);
@@ -91,6 +91,7 @@ impl Caller {
             ("worker/register", json!({ "name": worker, "session": session, "address": "a:1" })),
             ("store/put", json!({ "key": format!("{name}/key"), "value": content })),
             ("store/put", json!({ "key": format!("networks/{name}/state/k"), "value": content })),
+            ("store/put", json!({ "key": format!("{name}/lock/{session}/0"), "session": session })),
             ("resource/put-pool", json!({ "name": name, "pool": pool })),
             ("partition/create-shard-set", json!({ "name": format!("{name}-set"), "count": 2 })),
             ("network/apply", json!({ "name": name, "spec": spec(content) })),
