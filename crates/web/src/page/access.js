@@ -1,5 +1,7 @@
 // What the signed-in account may read. The cluster filters lists, but refuses a range of keys that is too wide.
 
+/** @typedef {{ account: string, unlimited: boolean, permissions: string[] }} Identity The response of `access/who-am-i`. */
+
 /** The areas that the history covers. */
 const RECORD_AREAS = ["keys", "networks", "workers", "pools", "settings", "members", "access"];
 
@@ -17,7 +19,7 @@ function distinct(scopes) {
 export class Access {
   #permissions;
 
-  /** Takes the response of `access/who-am-i`. Every right includes reading. */
+  /** @param {Identity} identity Every right includes reading. */
   constructor({ account, unlimited, permissions }) {
     this.account = account;
     this.#permissions = (unlimited ? ["read all"] : permissions).map((text) => {
@@ -38,6 +40,14 @@ export class Access {
     const wanted = prefixScope(prefix);
     const scopes = this.scopes("keys");
     return scopes.some((it) => covers(it, wanted)) ? [wanted] : scopes.filter((it) => covers(wanted, it));
+  }
+
+  /**
+   * @param {string} area
+   * @param {string} name
+   */
+  reads(area, name) {
+    return this.scopes(area).some((scope) => covers(scope, { name, isPrefix: false }));
   }
 
   readsAny(area) {

@@ -10,6 +10,7 @@ const WITHOUT_QUORUM = "Workers that reach no leader stop serving when their ses
  * @typedef {object} Failure Why a poll or stream fails.
  * @property {string} message
  * @property {boolean} isReachable Whether the coordinator has responded.
+ * @property {boolean} [isFinal] Whether it is not retried.
  *
  * @typedef {object} Coordinator What the coordinator of this page says about itself.
  * @property {number} id
@@ -48,6 +49,7 @@ export const onContact = (listener, signal) => changes.addEventListener("change"
 export function staleness() {
   const stale = (title, cause) => ({ title, cause, sinceMs: staleSinceMs });
   const failure = unreachable() ?? (hasQuorum() ? [...failures.values()][0] : null);
+  if (failure?.isFinal) return stale("Not updating", `The page has stopped reading: ${failure.message}.`);
   if (failure) return stale("Connection lost", `Retrying: ${failure.message}.`);
   if (hasQuorum()) return null;
 
@@ -72,6 +74,17 @@ export function report(source, failure) {
   if (failure) failures.set(source, failure);
   else if (!failures.delete(source)) return;
   notify();
+}
+
+/**
+ * Marks the page as stale because a part of it has stopped updating, until `signal` is aborted.
+ * @param {Error} error
+ * @param {AbortSignal} signal
+ */
+export function reportStopped(error, signal) {
+  if (signal.aborted) return;
+  report(signal, { message: error.message, isReachable: true, isFinal: true });
+  signal.addEventListener("abort", () => report(signal));
 }
 
 /** The URLs of the current view on the other coordinators. */

@@ -1,6 +1,7 @@
 // What workers record in a network's keys about failures: problems, and the dead-letter queue.
 
 import { prefixScope } from "./access.js";
+import { readQuery, writeQuery } from "./addresses.js";
 import { bytes, clock, count, el } from "./dom.js";
 import { expandable } from "./panel.js";
 import { keyText, readAll, valueText } from "./store.js";
@@ -34,6 +35,8 @@ export class DeadLetters {
   #letters = [];
   #contents = new Map();
   #limit = PAGE;
+  /** The process whose letters are shown. Empty: all. */
+  #chosen = readQuery().process ?? "";
   #signal;
 
   constructor(network, signal) {
@@ -46,7 +49,7 @@ export class DeadLetters {
       { name: "Message", value: (row) => row.data, cell: (row) => el("code", {}, expandable("Message", row.data)), isProse: true },
     ], { hasTools: false });
     this.total = el("span");
-    this.process = el("select", { "aria-label": "Process", onchange: () => this.#refresh() });
+    this.process = el("select", { "aria-label": "Process", onchange: () => this.#choose(this.process.value) });
     this.more = el("button", { onclick: () => this.#refresh(PAGE) }, "Show more");
     this.element = el("div", { id: "dead-letters", hidden: true }, el("h2", {}, "Dead letters"),
       el("div", { class: "tools" }, this.process, this.total, this.more,
@@ -57,11 +60,18 @@ export class DeadLetters {
   /** Takes the result of `readFailures`. */
   async update({ letters, deadLetters }) {
     this.#letters = letters;
-    const [chosen, names] = [this.process.value, ["", ...deadLetters.keys()]];
+    const names = [...new Set(["", ...deadLetters.keys(), this.#chosen])];
     if (names.join("/") !== [...this.process.options].map((it) => it.value).join("/")) {
-      this.process.replaceChildren(...names.map((name) => el("option", { value: name, selected: name === chosen }, name || "All processes")));
+      this.process.replaceChildren(...names.map((name) => el("option", { value: name, selected: name === this.#chosen }, name || "All processes")));
     }
     await this.#show();
+  }
+
+  /** @param {string} process */
+  #choose(process) {
+    this.#chosen = process;
+    writeQuery({ process });
+    this.#refresh();
   }
 
   #refresh(more = 0) {
@@ -71,12 +81,12 @@ export class DeadLetters {
   }
 
   async #show() {
-    const wanted = this.#letters.filter((it) => !this.process.value || it.path[0] === this.process.value);
+    const wanted = this.#letters.filter((it) => !this.#chosen || it.path[0] === this.#chosen);
     const contents = new Map();
     for (const { key, modified, path } of wanted.slice(0, this.#limit)) {
       const id = `${modified} ${key}`;
       const known = this.#contents.get(id);
-      const [record] = known ? [] : await readAll("entry", { name: key }, this.#signal);
+      const [record] = known ? [] : await readAll("entry", { name: key, isPrefix: false }, this.#signal);
       if (known || record) contents.set(id, known ?? { id, process: path[0], ...parse(valueText(record)) });
     }
     this.#contents = contents;

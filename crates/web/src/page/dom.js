@@ -56,22 +56,48 @@ export const percent = (ppm) => `${(Math.floor(ppm / 1_000) / 10).toFixed(1)}%`;
 
 /** Bytes in the largest unit that fits. */
 export function bytes(value) {
+  const { amount, unit } = scaleBytes(value);
+  return `${amount.toFixed(unit !== "B" && amount < 10 ? 1 : 0)} ${unit}`;
+}
+
+/** @param {number} value */
+function scaleBytes(value) {
   const units = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
   let unit = 0;
   while (value >= 1024 && unit < units.length - 1) {
     value /= 1024;
     unit += 1;
   }
-  return `${value.toFixed(unit && value < 10 ? 1 : 0)} ${units[unit]}`;
+  return { amount: value, unit: units[unit] };
 }
 
 /** An object as `name=value` pairs. */
 export const pairs = (values) =>
   Object.entries(values ?? {}).map(([name, value]) => `${name}=${value}`).join(" ");
 
+/** @type {(resource: [string, number]) => string} */
+function amountText([name, amount]) {
+  if (name === "cpu_millis") return `cpu=${amount / 1_000}`;
+  if (name !== "memory_bytes") return `${name}=${amount}`;
+  const scaled = scaleBytes(amount);
+  return `memory=${Number(scaled.amount.toFixed(2))}${scaled.unit}`;
+}
+
+/** @type {(resources?: Record<string, number>) => string} As they are typed in a command: `cpu=0.5 memory=8GiB gpu=1`. */
+export const amounts = (resources) => Object.entries(resources ?? {}).map(amountText).join(" ");
+
 /** Named units by resource, such as `gpu=[0,1]`. */
 export const unitNames = (units) =>
   Object.entries(units ?? {}).map(([resource, names]) => `${resource}=[${names}]`).join(" ");
+
+/** @type {(job?: { user?: string, host?: string, program?: string }) => string} `USER@HOST PROGRAM`, as far as they are known. */
+export const jobText = (job) => [[job?.user, job?.host].filter(Boolean).join("@"), job?.program].filter(Boolean).join(" ");
+
+/** @type {(step: { account?: string, label?: string, reason?: string }) => string} Who made a change, and why. */
+export const origin = ({ account, label, reason }) => [account, label, reason].filter(Boolean).join(": ");
+
+/** @type {(clause: string) => string} */
+export const sentence = (clause) => `${clause.charAt(0).toUpperCase()}${clause.slice(1)}.`;
 
 /** Compares texts so that `w2` comes before `w10`. */
 export const naturalOrder = new Intl.Collator("en", { numeric: true }).compare;

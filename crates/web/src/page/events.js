@@ -1,6 +1,6 @@
 // The recent events. Rare kinds of records are replayed for the whole history, and numerous ones as far as replay.js chooses.
 
-import { networkLink, partitionLink } from "./addresses.js";
+import { networkLink, partitionLink, workerAddress } from "./addresses.js";
 import { retry } from "./api.js";
 import { Batches, family } from "./batches.js";
 import { listNetworks } from "./census.js";
@@ -100,8 +100,11 @@ function line(notices) {
 /** @type {(notice: Notice) => boolean} An action on several partitions names their network instead. */
 const isAboutPartition = ({ type, subject }) => type.startsWith("partition_") && subject.includes("/");
 
-/** @type {(notice: Notice) => HTMLElement} */
-const subject = (notice) => (isAboutPartition(notice) ? partitionLink(notice.subject) : el("strong", {}, notice.subject));
+/** @param {Notice} notice */
+function subject(notice) {
+  if (isAboutPartition(notice)) return partitionLink(notice.subject);
+  return notice.type === "worker_lost" ? el("a", { href: workerAddress(notice.subject) }, notice.subject) : el("strong", {}, notice.subject);
+}
 
 /** @param {Notice[]} notices */
 function batchSubject(notices) {

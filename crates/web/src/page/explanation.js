@@ -1,67 +1,90 @@
 // Why a partition is on its worker and not on another, and what holds it back.
 
-import { partitionLink } from "./addresses.js";
+import { partitionLink, workerLink } from "./addresses.js";
 import { call } from "./api.js";
-import { bytes, el, number, percent } from "./dom.js";
-import { fixedTable, optionalTable } from "./table.js";
+import { bytes, el, number, percent, sentence, update } from "./dom.js";
+import { optionalTable } from "./table.js";
+
+/**
+ * @typedef {{ text: string, until_ms: number, left_ms: number }} Reason
+ * @typedef {{ worker: string, blocked: { text: string } | null, load_ppm: number, traffic: number }} Alternative
+ *
+ * @typedef {object} Explained The response of `partition/explain`.
+ * @property {Reason} reason
+ * @property {string} worker The owner, or during a move the next one.
+ * @property {string} leaving The owner during a move.
+ * @property {number} traffic
+ * @property {number} load_ppm
+ * @property {Alternative[]} others
+ */
+
+/** @type {(hold: Reason) => string} */
+const timeLeft = (hold) => (hold.until_ms ? `at most ${number(Math.ceil(hold.left_ms / 1_000))} s` : "");
 
 /** What the ownership policies do to partitions, and until when. */
 export const holdTable = () => optionalTable("Holds", [
   { name: "Partition", value: (hold) => hold.partition, cell: (hold) => partitionLink(hold.partition) },
   { name: "Policy", value: (hold) => hold.policy },
-  { name: "Time left", value: (hold) => (hold.until_ms ? `at most ${number(Math.ceil(hold.left_ms / 1_000))} s` : ""), isOptional: true },
+  { name: "Time left", value: timeLeft, isOptional: true },
   { name: "Effect", value: (hold) => hold.text, isProse: true },
 ], { hasTools: false, pageSize: 20 });
 
-/**
- * The same as `quorate partition explain`.
- * @param {string} partition
- * @param {import("./access.js").Access} access
- * @param {AbortSignal} signal
- * @param {any} [route] The partition's route, if the caller has it.
- * @returns {Promise<HTMLElement[]>}
- */
-export async function readExplanation(partition, access, signal, route) {
-  if (!access.readsAny("workers")) return [el("p", { class: "soft" }, 'The reasons for this placement need the permission "read workers".')];
+/** The same as `quorate partition explain`: the coordinator's reason, and then the other workers of the set or network. */
+export class Explanation {
+  #partition;
+  #access;
+  #reason = el("div");
+  #others = optionalTable("Other workers", [
+    { name: "Worker", value: (other) => other.worker, cell: (other) => workerLink(other.worker, this.#access) },
+    { name: "Details", value: describeOther, isProse: true },
+  ], { hasTools: false, pageSize: 8 });
+  #note = el("p", { class: "soft", hidden: true }, "Traffic counts once more for each rack or zone boundary that it crosses.");
+  element = el("div", { id: "explanation" }, this.#reason, this.#others.element, this.#note);
 
-  const { worker, leaving, traffic, load_ppm: load, fair_ppm: fair, others } = await call("partition/explain", { partition }, signal);
-  const hasTraffic = traffic !== 0 || others.some((other) => other.traffic !== 0);
-  // The balancer's limits do not apply to a partition without an owner.
-  const reason = (other) => (worker ? verdict(other, { isWanting: load > fair, hasTraffic }) : other.blocked?.text ?? "it fits");
-  const alternatives = fixedTable([
-    { name: "Worker", value: (other) => other.worker },
-    { name: "Reason", value: reason, isProse: true },
-  ], others);
-  const elsewhere = others.length > 0 ? alternatives : el("p", {}, "There is no other worker.");
-  if (!worker) return [el("h2", {}, "Why has it no owner?"), route && failure(route), elsewhere].filter(Boolean);
+  /**
+   * @param {string} partition
+   * @param {import("./access.js").Access} access
+   */
+  constructor(partition, access) {
+    this.#partition = partition;
+    this.#access = access;
+  }
 
-  return [
-    el("h2", {}, "Why is it here?"),
-    el("p", {}, "It runs on ", el("strong", {}, worker), hasTraffic ? `, with ${byteRate(traffic)} of cross-worker traffic. ` : ". ",
-      `The worker's load is ${percent(load)} of its fair share.`),
-    leaving && el("p", { class: "warn" }, `It is moving: ${leaving} still owns it.`),
-    el("h2", {}, "Why not elsewhere?"),
-    elsewhere,
-    hasTraffic && el("p", { class: "soft" }, "Traffic counts once more for each rack or zone boundary that it crosses."),
-  ].filter(Boolean);
+  /** @param {AbortSignal} signal */
+  async refresh(signal) {
+    if (!this.#access.readsAny("workers")) {
+      update(this.#reason, [el("p", { class: "soft" }, 'The reasons for this placement need the permission "read workers".')]);
+      return;
+    }
+    /** @type {Explained} */
+    const explained = await call("partition/explain", { partition: this.#partition }, signal);
+    const { reason, worker, leaving, traffic, load_ppm: load, others } = explained;
+    const hasTraffic = traffic !== 0 || others.some((other) => other.traffic !== 0);
+
+    const question = leaving ? "Why is it moving?" : "Why is it here?";
+    const parts = [
+      el("h2", {}, worker || leaving ? question : "Why has it no owner?"),
+      el("p", { id: "reason" }, sentence(reason.text), reason.until_ms ? el("span", { class: "soft" }, ` Time left: ${timeLeft(reason)}.`) : null),
+    ];
+    if (worker && !leaving) {
+      const ownTraffic = hasTraffic ? `, and this partition has ${byteRate(traffic)} of cross-worker traffic` : "";
+      parts.push(el("p", { class: "soft" }, `The load of ${worker} is ${percent(load)} of its fair share${ownTraffic}.`));
+    }
+    update(this.#reason, parts);
+    this.#others.update(others);
+    this.#note.hidden = !hasTraffic;
+  }
 }
 
-/** Says that the partition's last owner gave it back, if it did. */
-function failure({ state, failed_on: worker, error }) {
-  return state === "failed" && el("p", { class: "bad" }, `Its last owner, ${worker}, gave it back. That worker reported: ${error}`);
-}
-
+/** @type {(value: number) => string} */
 const byteRate = (value) => `${bytes(Math.abs(value))}/s`;
 
 /**
- * @param {any} alternative
- * @param {{ isWanting: boolean, hasTraffic: boolean }} partition `isWanting`: its owner is above its fair share.
+ * Only facts. Why the partition does not move there is for the coordinator to say.
+ * @param {Alternative} alternative
  */
-function verdict({ blocked, load_ppm: load, over_ppm: over, traffic }, { isWanting, hasTraffic }) {
+function describeOther({ blocked, load_ppm: load, traffic }) {
   if (blocked) return blocked.text;
-  if (over > 0) return `its load would be ${percent(load)}, above the balancer's limit of ${percent(load - over)}`;
-  if (traffic > 0) return `would add ${byteRate(traffic)} of cross-worker traffic`;
-  if (traffic === 0 && isWanting) return "it fits, but a hold, a failed load, a cooldown or the tolerance of balancing takes precedence";
-  if (traffic === 0) return hasTraffic ? "no gain: cross-worker traffic would stay the same" : "no gain: its owner has no more than its fair share";
-  return `would save ${byteRate(traffic)} of cross-worker traffic, but even loads, the cost of a move, a cooldown or a pause in balancing take precedence`;
+  const change = traffic === 0 ? "" : `, and it would ${traffic > 0 ? "add" : "save"} ${byteRate(traffic)} of cross-worker traffic`;
+  return `it has room; its load would be ${percent(load)} of its fair share${change}`;
 }

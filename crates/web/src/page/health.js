@@ -1,6 +1,6 @@
 // Decides whether anything is wrong with the cluster. Pure.
 
-import { partitionsAddress } from "./addresses.js";
+import { partitionsAddress, workerAddress } from "./addresses.js";
 import { totalCounts } from "./census.js";
 import { count, number } from "./dom.js";
 
@@ -14,12 +14,20 @@ import { count, number } from "./dom.js";
  * @property {any[]} [pools]
  * @property {any[]} [workers]
  * @property {any[]} [links] Between different workers.
+ * @property {boolean} [maintenance]
  *
  * @typedef {{ level: "bad" | "warn", title: string, detail: string, href?: string, since?: string, alerts?: any[] }} Problem
  */
 
 /** How many names a problem lists. Its link leads to all. */
 const NAMES = 3;
+
+/** @type {Problem} */
+const MAINTENANCE = {
+  level: "warn",
+  title: "Maintenance is on",
+  detail: "No partition moves for balance until `quorate maintenance off`. Failovers and drains continue.",
+};
 
 /**
  * How many more voters may fail, as the leader counts them. Without a leader, the voters that respond are counted.
@@ -51,6 +59,7 @@ export function findProblems(observations) {
     ...partitionProblems(census),
     ...about(down.map((worker) => worker.name), "worker", "down", { level: "warn", href: "#/workers" }),
     ...about(broken.map((link) => `${link.from.worker} → ${link.to.worker}`), "link", "broken", { level: "bad", href: "#/links" }),
+    ...(observations.maintenance ? [MAINTENANCE] : []),
     ...alertProblems(alerts),
   ];
   return [...problems.filter((problem) => problem.level === "bad"), ...problems.filter((problem) => problem.level === "warn")];
@@ -96,13 +105,18 @@ function alertProblems(alerts) {
     if (group.length <= NAMES) return group.map(alertProblem);
     const [first] = group;
     const title = `${number(group.length)} alerts ${first.check}`;
-    return [{ ...alertProblem(first), title, detail: `such as ${first.subject}: ${first.message}`, alerts: group }];
+    return [{ ...alertProblem(first), title, detail: `such as ${first.subject}: ${first.message}`, href: undefined, alerts: group }];
   });
 }
 
 /** @type {(alert: any) => Problem} */
-const alertProblem = ({ severity, check, subject, message, since }) => (
-  { level: severity === "critical" ? "bad" : "warn", title: `Alert ${check} ${subject}`, detail: message, since });
+const alertProblem = ({ severity, check, subject, message, since }) => ({
+  level: severity === "critical" ? "bad" : "warn",
+  title: `Alert ${check} ${subject}`,
+  detail: message,
+  href: check === "worker_down" ? workerAddress(subject) : undefined,
+  since,
+});
 
 /**
  * One problem about all of `names`, or none if there are none.

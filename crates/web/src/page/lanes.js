@@ -1,11 +1,13 @@
 // Draws owners over time: a lane for each worker, as high as the number of its partitions, and a red one for those without an owner.
 
 import { clock, count, el, number, svg, update } from "./dom.js";
-import { NO_OWNER, lastFailover } from "./ownership.js";
+import { NO_OWNER } from "./ownership.js";
 import { Pager } from "./pager.js";
+import { FAILOVER_MS } from "./replay.js";
 
 /**
  * @typedef {import("./ownership.js").Lane} Lane
+ * @typedef {import("./losses.js").Loss} Loss
  * @typedef {{ startMs: number, endMs: number, countMax: number }} Scale
  */
 
@@ -17,6 +19,8 @@ const HEIGHT = 24;
 const HEIGHT_MIN = 3;
 /** The share of the time axis before the first change, which shows the state that it ended. */
 const LEAD = 0.12;
+/** How many losses have a line in the caption. */
+const CAPTION_LINES = 4;
 
 export class Lanes {
   #actions;
@@ -25,7 +29,7 @@ export class Lanes {
   #lanes = el("div");
   #caption = el("figcaption");
 
-  /** @param {{ onName?: (worker: string) => void, onCount?: (owner: string) => void }} actions What clicks in a lane do. */
+  /** @param {{ nameOf: (worker: string) => HTMLElement, onCount?: (owner: string) => void }} actions A lane's name, and what a click on its number does. */
   constructor(actions) {
     this.#actions = actions;
     this.element = el("figure", { class: "lanes" }, this.#caption, this.#lanes, this.#pager.element);
@@ -49,8 +53,7 @@ export class Lanes {
 
     const rows = [...this.#pager.select(workers), unowned].map((lane) => this.#row(lane, scale));
     update(this.#lanes, scale ? [...rows, axis(scale)] : rows);
-    const failover = lastFailover(lanes);
-    update(this.#caption, failover ? [describeFailover(failover)] : []);
+    update(this.#caption, describeFailover(workers));
   }
 
   /**
@@ -59,10 +62,10 @@ export class Lanes {
    */
   #row(lane, scale) {
     const { owner, present } = lane;
-    const { onName, onCount } = this.#actions;
-    const control = (action, title, text) => (action ? el("button", { title, onclick: () => action(owner) }, text) : el("span", {}, text));
-    const name = owner === NO_OWNER ? el("span", {}, "no owner") : control(onName, "Preview the loss of this worker", owner);
-    const amount = control(onCount, `List the partitions ${owner ? `of ${owner}` : "without an owner"}`, number(present));
+    const { nameOf, onCount } = this.#actions;
+    const name = owner === NO_OWNER ? el("span", {}, "no owner") : nameOf(owner);
+    const title = `List the partitions ${owner ? `of ${owner}` : "without an owner"}`;
+    const amount = onCount ? el("button", { title, onclick: () => onCount(owner) }, number(present)) : el("span", {}, number(present));
     // The chart has its own element, so that a redraw does not take the focus from the buttons.
     return el("div", { class: "lane", "data-owner": owner, "data-patch": true },
       el("div", { class: "name" }, name),
@@ -97,10 +100,30 @@ function axis({ startMs, endMs }) {
   return el("div", { class: "lane" }, el("div", { class: "axis soft" }, times));
 }
 
-/** @param {{ owner: string, timeMs: number, count: number, recoveredMs?: number }} failover */
-function describeFailover({ owner, timeMs, count: lost, recoveredMs }) {
-  const outcome = recoveredMs === undefined
-    ? el("span", { class: "bad" }, "Not all have a new owner yet.")
-    : `The last new owner was chosen ${((recoveredMs - timeMs) / 1_000).toFixed(2)} s later.`;
-  return el("p", {}, `At ${clock(timeMs)}, `, el("strong", {}, owner), ` lost ${count(lost, "partition")}. `, outcome);
+/**
+ * A line for each worker of the last failover, and for each earlier loss whose partitions still have no owner.
+ * @param {Lane[]} workers The one with the last loss first.
+ */
+function describeFailover(workers) {
+  const lastMs = workers[0]?.losses.at(-1)?.timeMs;
+  const isCurrent = (/** @type {Loss} */ loss, /** @type {number} */ at, /** @type {Loss[]} */ own) =>
+    loss.waiting > 0 || (at === own.length - 1 && lastMs - loss.timeMs <= FAILOVER_MS);
+  const losses = workers.flatMap((lane) => lane.losses.filter(isCurrent)).sort((one, other) => one.timeMs - other.timeMs);
+  const lines = losses.slice(-CAPTION_LINES).map(describeLoss);
+
+  const earlier = losses.slice(0, -CAPTION_LINES);
+  if (earlier.length === 0) return lines;
+  const sum = (/** @type {"count" | "waiting"} */ field) => earlier.reduce((total, loss) => total + loss[field], 0);
+  const owners = new Set(earlier.map((loss) => loss.owner)).size;
+  const since = `From ${clock(earlier[0].timeMs)} on, ${count(owners, "worker")} lost ${count(sum("count"), "partition")}. `;
+  return [el("p", {}, since, sum("waiting") > 0 ? stillWaiting(sum("waiting")) : null), ...lines];
 }
+
+/** @param {Loss} loss */
+function describeLoss({ owner, timeMs, count: lost, waiting, assignedMs }) {
+  const recovery = assignedMs > 0 ? `The last new owner was chosen ${((assignedMs - timeMs) / 1_000).toFixed(2)} s later.` : "They have been deleted.";
+  return el("p", {}, `At ${clock(timeMs)}, `, el("strong", {}, owner), ` lost ${count(lost, "partition")}. `, waiting > 0 ? stillWaiting(waiting) : recovery);
+}
+
+/** @type {(waiting: number) => HTMLElement} */
+const stillWaiting = (waiting) => el("span", { class: "bad" }, `Not all have a new owner: ${number(waiting)} still ${waiting === 1 ? "waits" : "wait"}.`);

@@ -21,7 +21,7 @@ export async function links(place, signal) {
   const table = new Table([
     { name: "From", value: (row) => row.from.worker }, { name: "To", value: (row) => row.to.worker },
     { name: "Address", value: (row) => row.to.address },
-    { name: "State", value: (row) => row.look, cell: (row) => state(row.look) },
+    { name: "State", value: condition, cell: (row) => el("span", { class: LOOKS[row.look][1] }, condition(row)) },
     { name: "Age", value: (row) => row.ageMs, cell: (row) => age(row.ageMs), isNumber: true },
     side("Sender sees", "from"), side("Receiver sees", "to"),
     { name: "Connections", value: (row) => row.carries_sets && !row.connections ? "of sets" : row.connections, isNumber: true },
@@ -52,10 +52,13 @@ export async function links(place, signal) {
   await records.follow({ kinds: ["link"] }, signal);
 }
 
+/** @type {(row: { look: string, isFlapping: boolean }) => string} */
+const condition = ({ look, isFlapping }) => (isFlapping && look === "broken" ? "broken, flapping" : look);
+
 const state = (look) => el("span", { class: LOOKS[look]?.[1] }, look);
 
 function age(ms) {
-  const [unitMs, unit] = [[86_400_000, "d"], [3_600_000, "h"], [60_000, "min"]].find(([it]) => ms >= 2 * it) ?? [1_000, "s"];
+  const [unit, unitMs] = Object.entries({ d: 86_400_000, h: 3_600_000, min: 60_000 }).find(([, it]) => ms >= 2 * it) ?? ["s", 1_000];
   return `${Math.floor(ms / unitMs)} ${unit}`;
 }
 
@@ -64,7 +67,8 @@ function ranked(all, nowMs) {
   const rows = all.filter((it) => it.from.worker !== it.to.worker).map((link) => {
     const ageMs = Math.max(0, nowMs - link.since_ms);
     const isFlapping = link.breaks >= FLAPPING.breaks && ageMs < (FLAPPING[link.state] ?? FLAPPING.up);
-    return { ...link, ageMs, look: isFlapping ? "flapping" : link.state };
+    // A link that is down counts as broken, however often it has come back.
+    return { ...link, ageMs, isFlapping, look: isFlapping && link.state !== "broken" ? "flapping" : link.state };
   });
   const troubles = new Map();
   for (const { from, to, look } of rows) {
@@ -84,7 +88,7 @@ function grid(chosen, all, workers, filter) {
   const cell = (from, to) => {
     const link = byId.get(`${from}->${to}`);
     if (!link) return el("td", { class: from === to && "self" });
-    const title = `${from} → ${to}: ${link.look} since ${new Date(link.since_ms).toLocaleString()}${link.error ? `\n${link.error}` : ""}`;
+    const title = `${from} → ${to}: ${condition(link)} since ${new Date(link.since_ms).toLocaleString()}${link.error ? `\n${link.error}` : ""}`;
     return el("td", { class: LOOKS[link.look][1], title, "data-link": link.id }, LOOKS[link.look][0]);
   };
   const more = workers > names.length ? `${number(names.length)} of ${count(workers, "worker")}, those with most trouble. Filter by a worker's name to see its peers.` : "";

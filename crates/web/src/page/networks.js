@@ -17,21 +17,18 @@ const LOADING = { status: { level: "soft", label: "Loading" }, findings: [], rat
 /** How often the table is redrawn while a long list is being checked. */
 const REDRAW_MS = 500;
 
-/**
- * It polls: a stream per network would exhaust a browser's connections.
- * @type {import("./main.js").View}
- */
+/** @type {import("./main.js").View} */
 export async function networks(place, signal) {
   const figure = (name, field, format) => (
     { name, value: (row) => row[field], cell: (row) => (row[field] === null ? "–" : format(row[field])), isNumber: true });
-  const setTable = optionalTable("Shard sets", CENSUS_COLUMNS, {});
+  const setTable = optionalTable("Shard sets", CENSUS_COLUMNS, { query: "sets" });
   const table = optionalTable("Dataflow networks", [
     { name: "Network", value: (row) => row.name, cell: (row) => networkLink(row.name) },
     { name: "Health", value: (row) => row.status.label, cell: (row) => badge(row.status) },
     { name: "Cause", value: ({ findings: [worst] }) => (worst ? `${worst.subject}: ${worst.cause}` : ""), isProse: true },
     figure("Input msg/s", "rate", compact), figure("Backlog", "backlog", number), figure("Failed", "failures", number),
     figure("Processes", "processes", number), figure("Partitions", "partitions", number),
-  ], {});
+  ], { query: "networks" });
   const empty = el("p", { class: "soft", hidden: true },
     "No networks. Create one with `quorate shards create NAME COUNT` or `quorate network apply FILE`.");
   place.append(el("h1", {}, "Networks"), setTable.element, table.element, empty);

@@ -1,6 +1,6 @@
 // The overview, which answers "is anything wrong?". Each part loads on its own, so that a slow one delays no other.
 
-import { call, callCoordinator, callList, follow, poll } from "./api.js";
+import { call, callCoordinator, callList, poll } from "./api.js";
 import { readCensus } from "./census.js";
 import { onContact, setPages, staleness } from "./contact.js";
 import { Coordinators } from "./coordinators.js";
@@ -11,6 +11,8 @@ import { PagedList } from "./pager.js";
 import { showTable } from "./panel.js";
 import { Records } from "./records.js";
 import { CENSUS_COLUMNS, worstFirst } from "./states.js";
+import { readAll } from "./store.js";
+import { followVitals } from "./streams.js";
 import { optionalTable } from "./table.js";
 import { tiles } from "./tiles.js";
 
@@ -57,6 +59,7 @@ function readableParts(access) {
   if (access.readsAny("networks")) parts.push("census");
   if (access.readsAny("pools")) parts.push("pools");
   if (access.readsAll("workers")) parts.push("workers", "links");
+  if (access.reads("settings", "maintenance")) parts.push("maintenance");
   return parts;
 }
 
@@ -66,8 +69,14 @@ function readableParts(access) {
  */
 const readReplication = (signal) => callCoordinator("cluster/replication", { with_tolerance: true }, signal);
 
+/** @param {AbortSignal} signal */
+async function isInMaintenance(signal) {
+  const [setting] = await readAll("setting", { name: "maintenance", isPrefix: false }, signal);
+  return setting?.value === 1;
+}
+
 /**
- * Starts the polls and streams. One stream carries all records, since HTTP/1 gives a page only six connections.
+ * Starts the polls and streams.
  * @param {string[]} readable
  * @param {(part: Observations) => void} observe
  * @param {AbortSignal} signal
@@ -80,13 +89,14 @@ function observeCluster(readable, observe, signal) {
     kinds.push("alert");
     tasks.push(poll(async () => observe({ members: (await call("cluster/members", {}, signal)).members }), signal));
     tasks.push(poll(async () => observe({ replication: await readReplication(signal) }), signal));
-    tasks.push(follow("cluster/vitals", {}, ({ members }) => {
+    tasks.push(followVitals((members) => {
       setPages(members.map((member) => member.page));
       observe({ vitals: members });
     }, signal));
   }
   if (readable.includes("census")) tasks.push(poll(async () => observe({ census: await readCensus("", signal) }), signal));
   if (readable.includes("pools")) tasks.push(poll(async () => observe({ pools: (await callList("resource/list-pools", {}, signal)).pools }), signal));
+  if (readable.includes("maintenance")) tasks.push(poll(async () => observe({ maintenance: await isInMaintenance(signal) }), signal));
   if (readable.includes("workers")) kinds.push("worker", "link");
 
   const records = new Records(() => observe({
@@ -108,7 +118,7 @@ function judge(problems, observations, readable) {
   const stale = staleness();
   if (stale) return { level: "bad", label: stale.title };
   if (problems.length > 0) return { level: problems[0].level, label: count(problems.length, "problem") };
-  if (readable.some((part) => !observations[part])) return { level: "soft", label: "Checking…" };
+  if (readable.some((part) => observations[part] === undefined)) return { level: "soft", label: "Checking…" };
   if (!readable.includes("alerts")) return { level: "soft", label: "Your account may not read alerts" };
   return { level: "good", label: "No problems" };
 }

@@ -3,6 +3,7 @@
 // It knows the present numbers and the changes that led to them, and computes the past backward from those.
 
 import { naturalOrder } from "./dom.js";
+import { Losses } from "./losses.js";
 
 /**
  * @typedef {object} Lane
@@ -10,7 +11,7 @@ import { naturalOrder } from "./dom.js";
  * @property {number} initial Its partitions before the first point.
  * @property {number} present
  * @property {{ timeMs: number, count: number }[]} points The count from each time on, oldest first.
- * @property {{ timeMs: number, count: number }[]} losses When it lost partitions without being asked to release them.
+ * @property {import("./losses.js").Loss[]} losses When it lost partitions that it had not released, oldest first.
  */
 
 export const NO_OWNER = "";
@@ -20,14 +21,17 @@ const REVISIONS_MAX = 20_000;
 export class Ownership {
   #counts;
   #countedAt;
-  /** @type {{ timeMs: number, gains: Map<string, number>, losses: Map<string, number> }[]} */
+  /** @type {{ timeMs: number, gains: Map<string, number> }[]} */
   #revisions = [];
+  #losses;
 
   /**
    * @param {Map<string, number>} counts Partitions by owner.
    * @param {number} revision The revision of `counts`.
+   * @param {Map<number, string[]>} lostWorkers See `Losses`.
    */
-  constructor(counts, revision) {
+  constructor(counts, revision, lostWorkers) {
+    this.#losses = new Losses(lostWorkers);
     this.#counts = new Map([[NO_OWNER, 0], ...counts]);
     this.#countedAt = revision;
     /** Whether all changes up to that revision have arrived. Until then the past is unknown. */
@@ -45,34 +49,34 @@ export class Ownership {
   }
 
   /** @param {import("./replay.js").Step} step */
-  apply({ revision, time_ms: timeMs, changes }) {
+  apply(step) {
+    const { revision, time_ms: timeMs, changes } = step;
+    this.#losses.apply(step);
     this.isComplete ||= revision >= this.#countedAt;
     const gains = new Map();
-    const losses = new Map();
     for (const { kind, previous, value } of changes) {
       if (kind !== "partition" || ownerOf(previous) === ownerOf(value)) continue;
       if (previous) add(gains, ownerOf(previous), -1);
       if (value) add(gains, ownerOf(value), 1);
-      if (previous?.state === "assigned" && ownerOf(value) === NO_OWNER) add(losses, previous.owner, 1);
     }
     if (gains.size === 0) return;
 
     for (const [owner, gain] of gains) add(this.#counts, owner, revision > this.#countedAt ? gain : 0);
-    this.#revisions.push({ timeMs, gains, losses });
+    this.#revisions.push({ timeMs, gains });
     if (this.#revisions.length > REVISIONS_MAX) this.#revisions.shift();
   }
 
   /** @returns {Lane[]} `NO_OWNER` first, then the workers by their last loss, by whether they have changed, and by name. */
   lanes() {
     const lanes = new Map([...this.#counts].map(([owner, count]) => [owner, { owner, initial: count, present: count, points: [], losses: [] }]));
-    for (const { timeMs, gains, losses } of this.isComplete ? this.#revisions.toReversed() : []) {
+    for (const { timeMs, gains } of this.isComplete ? this.#revisions.toReversed() : []) {
       for (const [owner, gain] of gains) {
         const lane = lanes.get(owner);
         lane.points.push({ timeMs, count: lane.initial });
         lane.initial -= gain;
       }
-      for (const [owner, count] of losses) lanes.get(owner).losses.unshift({ timeMs, count });
     }
+    for (const loss of this.isComplete ? this.#losses.all() : []) lanes.get(loss.owner)?.losses.push(loss);
     for (const lane of lanes.values()) lane.points.reverse();
 
     const lastLossMs = (lane) => lane.losses.at(-1)?.timeMs ?? 0;
@@ -82,19 +86,6 @@ export class Ownership {
       || naturalOrder(one.owner, other.owner));
     return [unowned, ...workers];
   }
-}
-
-/**
- * The last loss of partitions, and when the number of unowned ones was back at what it had been before.
- * @param {Lane[]} lanes The result of `Ownership.lanes`.
- * @returns {{ owner: string, timeMs: number, count: number, recoveredMs?: number } | null}
- */
-export function lastFailover([unowned, worker]) {
-  const loss = worker?.losses.at(-1);
-  if (!loss) return null;
-  const before = unowned.points.findLast((point) => point.timeMs < loss.timeMs)?.count ?? unowned.initial;
-  const recovery = unowned.points.find((point) => point.timeMs >= loss.timeMs && point.count <= before);
-  return { owner: worker.owner, ...loss, recoveredMs: recovery?.timeMs };
 }
 
 /** @type {(partition: any) => string | null} Null if the partition does not exist. */

@@ -2,8 +2,8 @@
 
 import { partitionLink } from "./addresses.js";
 import { call } from "./api.js";
-import { compact, count, el, facts, number, percent, share } from "./dom.js";
-import { readExplanation } from "./explanation.js";
+import { clock, compact, count, el, facts, number, percent, share } from "./dom.js";
+import { Explanation } from "./explanation.js";
 import { Table, fixedTable } from "./table.js";
 
 /** Longer values are truncated, and shown in full on a click. */
@@ -26,7 +26,7 @@ addEventListener("keydown", (event) => {
   if (event.key === "Escape" && !panel.hidden) closePanel();
 });
 
-/** Opens the panel with the elements that `fill` returns. */
+/** Opens the panel with the elements that `fill` returns. They are not updated, so it says when they were read. */
 async function open(title, fill) {
   asked.abort();
   asked = new AbortController();
@@ -39,7 +39,8 @@ async function open(title, fill) {
   close.focus();
   try {
     const found = await fill(signal);
-    if (!signal.aborted) place.replaceChildren(...found.filter((it) => it));
+    const age = el("p", { class: "soft" }, `As of ${clock(Date.now())}. This panel is not updated.`);
+    if (!signal.aborted) place.replaceChildren(age, ...found.filter((it) => it));
   } catch (error) {
     if (!signal.aborted) place.replaceChildren(el("p", { class: "bad", role: "alert" }, error.message));
   }
@@ -51,7 +52,11 @@ async function open(title, fill) {
  * @param {import("./access.js").Access} access
  */
 export function explainProcess(process, access) {
-  return open(`Process ${process.id}`, async (signal) => [...processFacts(process), ...await readExplanation(process.partition.id, access, signal)]);
+  return open(`Process ${process.id}`, async (signal) => {
+    const explanation = new Explanation(process.partition.id, access);
+    await explanation.refresh(signal);
+    return [...processFacts(process), explanation.element];
+  });
 }
 
 function processFacts({ partition, finding, isMeasured, rate, backlog, busy, instances, failures, blockedBy }) {
@@ -93,7 +98,7 @@ export function explainWorker(name) {
  * @param {object[]} rows
  */
 export function showTable(title, columns, rows) {
-  const table = new Table(columns, { pageSize: 20 });
+  const table = new Table(columns, { query: null, pageSize: 20 });
   table.update(rows);
   return open(title, async () => [table.element]);
 }

@@ -1,20 +1,19 @@
 // One partition: its owner and fencing token, the reasons for its placement, and its history.
 
-import { networkLink, partitionsAddress } from "./addresses.js";
+import { networkLink, workerLink } from "./addresses.js";
 import { call, orIfMissing, poll } from "./api.js";
 import { STATES } from "./census.js";
-import { badge, clock, el, facts, pairs, percent, soon, unitNames, update } from "./dom.js";
-import { holdTable, readExplanation } from "./explanation.js";
+import { amounts, badge, clock, el, facts, origin, pairs, percent, soon, unitNames, update } from "./dom.js";
+import { exactText } from "./exact.js";
+import { Explanation, holdTable } from "./explanation.js";
+import { pathTable } from "./paths.js";
 import { WHOLE_HISTORY, replay, withinHistory } from "./replay.js";
 import { standbyNames } from "./routes.js";
-import { readSet } from "./set.js";
+import { firstPage, poolLink, readSet } from "./set.js";
 import { stateLabel } from "./states.js";
 import { readAll } from "./store.js";
 import { optionalTable } from "./table.js";
 import { Timeline } from "./timeline.js";
-
-/** An explanation takes a pass of the planner, so it is kept this long unless the route changes. */
-const EXPLANATION_MS = 10_000;
 
 /**
  * @param {string} id Such as `carts/7` or `ingest/eu/acme`.
@@ -23,35 +22,29 @@ const EXPLANATION_MS = 10_000;
  * @param {import("./access.js").Access} access
  */
 export async function partition(id, place, signal, access) {
-  const title = el("div", { class: "title" }, el("h1", {}, id));
+  const heading = () => el("h1", {}, exactText(id));
+  const title = el("div", { class: "title" }, heading());
   const details = el("div", { id: "facts" });
   const holds = holdTable();
-  const explanation = el("div", { id: "explanation" });
+  const explanation = new Explanation(id, access);
+  const paths = firstPage(pathTable(), { path: "connection/list-paths", field: "paths", command: "quorate connection list" }, { partition: id });
   const timeline = new Timeline({ partition: id }, access);
   const history = historyTable();
-  const present = el("div", { class: "columns" }, details, explanation);
+  const present = el("div", {}, el("div", { class: "columns" }, details, explanation.element), holds.element, paths.element);
   const retention = el("p", { class: "soft" }, "The cluster keeps changes for an hour, unless ", el("code", {}, "history_age_ms_max"), " says otherwise.");
-  place.append(title, present, holds.element, timeline.element, history.element, retention);
+  place.append(title, present, timeline.element, history.element, retention);
 
-  let explained = { route: "", text: "", atMs: 0 };
   const refresh = async () => {
     const found = await read(id, signal);
     present.hidden = !found;
-    holds.update(found?.holds ?? []);
     if (!found) {
-      update(title, [el("h1", {}, id), el("span", { class: "soft" }, "This partition does not exist.")]);
+      update(title, [heading(), el("span", { class: "soft" }, "This partition does not exist.")]);
       return;
     }
-    update(title, [el("h1", {}, id), badge({ level: STATES[found.route.state], label: found.route.state })]);
-    update(details, [el("h2", {}, "Ownership"), describe(found)]);
-
-    const route = JSON.stringify(found.route);
-    if (route === explained.route && Date.now() - explained.atMs < EXPLANATION_MS) return;
-    const parts = await readExplanation(id, access, signal, found.route).catch(orIfMissing([]));
-    const text = parts.map((part) => part.textContent).join("");
-    // A new table would take the reader back to its first page.
-    if (route !== explained.route || text !== explained.text) explanation.replaceChildren(...parts);
-    explained = { route, text, atMs: Date.now() };
+    update(title, [heading(), badge({ level: STATES[found.route.state], label: found.route.state })]);
+    update(details, [el("h2", {}, "Ownership"), describe(found, access)]);
+    holds.update(found.holds);
+    await Promise.all([explanation.refresh(signal).catch(orIfMissing(null)), paths.refresh(signal)]);
   };
   await Promise.all([poll(refresh, signal), timeline.follow(signal), followHistory(id, history, signal)]);
 }
@@ -72,12 +65,15 @@ async function read(id, signal) {
   return { route, record, load, holds, set, own };
 }
 
-/** @param {{ route: any, record: any, load: any, set: any, own: any }} partition `own`: where a shard differs from its `set`. */
-function describe({ route, record, load, set, own }) {
+/**
+ * @param {{ route: any, record: any, load: any, set: any, own: any }} partition `own`: where a shard differs from its `set`.
+ * @param {import("./access.js").Access} access
+ */
+function describe({ route, record, load, set, own }, access) {
   const { owner, shard_count: shardCount } = route;
   const isShard = route.named || shardCount > 0;
   return facts({
-    Owner: owner ? el("a", { href: partitionsAddress({ worker: owner.worker }) }, owner.worker) : "none",
+    Owner: owner ? workerLink(owner.worker, access) : "none",
     Address: owner?.address,
     "Fencing token": owner && route.token,
     Units: unitNames(route.units),
@@ -91,8 +87,8 @@ function describe({ route, record, load, set, own }) {
     "Keys still in": route.served_by !== route.partition && route.served_by,
     "Observed load": load && (isShard ? String(load.load_ppm / 1_000_000) : percent(load.load_ppm)),
     "Anti-affinity": record.apart.join(" "),
-    Resources: pairs(isShard ? overridden(set?.needs, own?.needs) : record.demand),
-    Pool: set?.pool,
+    Resources: amounts(isShard ? overridden(set?.needs, own?.needs) : record.demand),
+    Pool: set?.pool && poolLink(set.pool, access),
     "Required labels": pairs(isShard ? overridden(set?.requires, own?.requires) : record.requires),
     Processes: !isShard && record.processes.join(", "),
   });
@@ -121,8 +117,9 @@ const historyTable = () => optionalTable("History", [
 function followHistory(id, table, signal) {
   const rows = [];
   const show = soon(() => table.update(rows));
-  const add = (/** @type {import("./replay.js").Step} */ { revision, time_ms: timeMs, changes, account, label, reason }) => {
-    const cause = [account, label, reason].filter(Boolean).join(": ");
+  const add = (/** @type {import("./replay.js").Step} */ step) => {
+    const { revision, time_ms: timeMs, changes } = step;
+    const cause = origin(step);
     for (const change of changes) rows.unshift({ revision, timeMs, cause, route: change.value });
     if (changes.length > 0) show();
   };

@@ -2,7 +2,6 @@
 
 import { el } from "./dom.js";
 import { NO_OWNER } from "./ownership.js";
-import { explainWorker } from "./panel.js";
 import { RouteList } from "./routes.js";
 import { Timeline } from "./timeline.js";
 
@@ -21,10 +20,7 @@ export function partitions(place, signal, access) {
  */
 export function showPartitions(network, place, signal, access) {
   const list = new RouteList(network, signal);
-  const timeline = new Timeline({ network }, access, {
-    onName: access.readsAny("workers") ? explainWorker : undefined,
-    onCount: (owner) => list.select({ worker: owner, state: owner === NO_OWNER ? "unowned" : "" }),
-  });
+  const timeline = new Timeline({ network }, access, (owner) => list.select({ worker: owner, state: owner === NO_OWNER ? "unowned" : "" }));
   place.append(timeline.element, el("h2", {}, "Partitions by state"), list.element);
   return timeline.follow(signal);
 }

@@ -1,9 +1,10 @@
 // The current records of a change stream. A stream cannot start without a quorum, so they are then read from lists.
 
-import { callList, follow, retry } from "./api.js";
+import { callList, retry } from "./api.js";
 import { hasQuorum, onContact } from "./contact.js";
 import { soon } from "./dom.js";
 import { readAll } from "./store.js";
+import { watch } from "./streams.js";
 
 /** @typedef {{ kinds: string[], network?: string }} Filter */
 
@@ -34,7 +35,7 @@ export class Records {
    */
   async follow(filter, signal) {
     const body = { snapshot: true, resync: true, filter };
-    await Promise.all([follow("watch", body, (step) => this.#apply(step), signal), this.#readWithoutQuorum(filter, signal)]);
+    await Promise.all([watch(body, (step) => this.#apply(step), signal), this.#readWithoutQuorum(filter, signal)]);
   }
 
   /**
@@ -48,7 +49,7 @@ export class Records {
     if (!this.isComplete) this.#replace(lists.flat());
   }
 
-  /** @param {{ type: string, revision: number, changes: object[] }} step An event of the stream. */
+  /** @param {{ type: string, revision: number, changes: any[] }} step An event of the stream. */
   #apply({ type, revision, changes }) {
     if (type === "changes") {
       for (const change of changes) this.#store(change);
@@ -62,7 +63,7 @@ export class Records {
     if (type === "snapshot_end") this.#replace(this.#snapshot.records.splice(0));
   }
 
-  /** @param {object[]} records */
+  /** @param {any[]} records */
   #replace(records) {
     this.#kinds.clear();
     for (const record of records) this.#store(record);

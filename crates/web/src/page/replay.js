@@ -3,7 +3,8 @@
 // The history of a large cluster has a change for every grant, and can only be read forward. So its partitions are
 // replayed only from the last failover on, unless the user asks for more.
 
-import { callCoordinator, follow, retry } from "./api.js";
+import { callCoordinator, retry } from "./api.js";
+import { watch } from "./streams.js";
 
 /**
  * @typedef {object} Step An event of a watch.
@@ -22,7 +23,7 @@ export const WHOLE_HISTORY = 1;
 const FEW_PARTITIONS = 1_000;
 const REVISIONS = 20_000;
 /** Workers that go within this time of the last one belong to the same failover. */
-const FAILOVER_MS = 60_000;
+export const FAILOVER_MS = 60_000;
 const DEPARTURES = ["worker_lost", "worker_left", "worker_draining"];
 
 /**
@@ -34,7 +35,7 @@ const DEPARTURES = ["worker_lost", "worker_left", "worker_draining"];
  */
 export function replay(from, filter, onStep, signal) {
   let revision = -1;
-  return follow("watch", { from_revision: from, with_previous: true, filter }, (step) => {
+  return watch({ from_revision: from, with_previous: true, filter }, (step) => {
     // A stream that was cut within a message repeats that message.
     if (step.changes.length > 0 && step.revision <= revision) return;
     revision = Math.max(revision, step.revision);

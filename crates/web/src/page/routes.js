@@ -5,6 +5,7 @@
 import { partitionLink, readQuery, writeQuery } from "./addresses.js";
 import { call, orIfMissing, poll } from "./api.js";
 import { STATES, readCensus, total, totalCounts } from "./census.js";
+import { reportStopped } from "./contact.js";
 import { count, el, naturalOrder, number, unitNames, update } from "./dom.js";
 import { stateLabel } from "./states.js";
 import { Table, matcher } from "./table.js";
@@ -22,6 +23,9 @@ const TYPING_MS = 200;
 /** @type {(route: any) => string} */
 export const standbyNames = (route) => route.standbys.map(({ worker, ready }) => (ready ? worker : `${worker} (catching up)`)).join(", ");
 
+/** @type {(query: Record<string, string>) => Query} The address also has the filters of other lists. */
+const ownFilters = ({ state = "", worker = "", filter = "", key = "" }) => ({ state, worker, filter, key });
+
 /** @type {import("./table.js").Column[]} */
 const COLUMNS = [
   { name: "Partition", value: (route) => route.partition, cell: (route) => partitionLink(route.partition) },
@@ -33,6 +37,7 @@ const COLUMNS = [
   { name: "Standbys", value: standbyNames, isOptional: true },
   { name: "Keys still in", value: (route) => (route.served_by === route.partition ? "" : route.served_by), isOptional: true },
   { name: "Moving to", value: (route) => route.moving_to, isOptional: true },
+  { name: "Reason", value: (route) => route.reason, isProse: true, isOptional: true },
   { name: "Error", value: (route) => route.error, isProse: true, isOptional: true },
 ];
 
@@ -40,7 +45,7 @@ export class RouteList {
   #network;
   #signal;
   /** @type {Query} */
-  #query = { state: "", worker: "", filter: "", key: "", ...readQuery() };
+  #query = ownFilters(readQuery());
   #limit = FIRST;
   #reading = new AbortController();
   #table = new Table(COLUMNS, {
@@ -105,7 +110,7 @@ export class RouteList {
     try {
       await poll(() => this.#refresh(signal), signal);
     } catch (error) {
-      if (!signal.aborted) update(this.#extent, [el("span", { class: "bad" }, error.message)]);
+      reportStopped(error, signal);
     }
   }
 
@@ -162,17 +167,28 @@ async function scan(census, { state, worker, filter }, limit, signal) {
   const routes = [];
   for (const { name, counts } of census) {
     if (state && counts[state] === 0) continue;
+    // Holds take a pass over the cluster.
+    const needsReasons = state !== "serving" && counts.serving < total(counts);
     let token = "";
     do {
       // One more than the limit shows whether the list is complete.
-      const request = { network: name, worker: worker || undefined, page_size: FIRST + 1, page_token: token };
+      const request = { network: name, worker: worker || undefined, with_holds: needsReasons, page_size: FIRST + 1, page_token: token };
       const page = await call("partition/list-routes", request, signal).catch(orIfMissing({ routes: [] }));
-      routes.push(...page.routes.filter(isWanted));
+      routes.push(...withReasons(page).filter(isWanted));
       if (routes.length > limit) return { routes: routes.slice(0, limit), hasMore: true };
       token = page.next_page_token;
     } while (token);
   }
   return { routes, hasMore: false };
+}
+
+/**
+ * The routes of a page. Those that are not served have the coordinator's `reason`, which is their first hold.
+ * @param {{ routes: any[], holds?: any[] }} page
+ */
+function withReasons({ routes, holds = [] }) {
+  const byPartition = Map.groupBy(holds, (hold) => hold.partition);
+  return routes.map((route) => (route.state === "serving" ? route : { ...route, reason: byPartition.get(route.partition)?.[0].text }));
 }
 
 /**

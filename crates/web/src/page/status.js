@@ -1,7 +1,7 @@
-// Asks the coordinator whether it has a quorum, and marks the whole page while its data is stale.
+// Asks the coordinator whether it has a quorum and who the user is, and marks the whole page while its data is stale.
 
 import { callCoordinator, poll } from "./api.js";
-import { failOver, onContact, otherPages, setCoordinator, staleness } from "./contact.js";
+import { failOver, onContact, otherPages, reportStopped, setCoordinator, staleness } from "./contact.js";
 import { clock, el, update } from "./dom.js";
 
 const state = document.getElementById("state");
@@ -9,18 +9,23 @@ const banner = document.getElementById("stale");
 
 /**
  * Keeps the status current for as long as the page is open.
- * @returns {Promise<void>} Resolves after the first response, which decides how the views must read.
+ * @param {(identity: import("./access.js").Identity) => void} onIdentity Called after the first response, which decides how the
+ *   views must read, and whenever the account or its permissions have changed.
  */
-export function followStatus() {
+export function followStatus(onIdentity) {
   onContact(showStaleness);
-  return new Promise((resolve, reject) => {
-    const check = async () => {
-      await readStatus();
-      resolve();
-      await failOver();
-    };
-    poll(check, new AbortController().signal).catch(reject);
-  });
+  const { signal } = new AbortController();
+  let known = "";
+  const check = async () => {
+    // A local read, which does not wait for an election.
+    const whoAmI = callCoordinator("access/who-am-i", { read: { consistency: "local" } });
+    const [{ account, unlimited, permissions }] = await Promise.all([whoAmI, readStatus()]);
+    const identity = { account, unlimited, permissions };
+    if (JSON.stringify(identity) !== known) onIdentity(identity);
+    known = JSON.stringify(identity);
+    await failOver();
+  };
+  poll(check, signal).catch((error) => reportStopped(error, signal));
 }
 
 async function readStatus() {

@@ -1,5 +1,6 @@
 // A table that filters, sorts and paginates its rows.
 
+import { queryField } from "./addresses.js";
 import { el, naturalOrder, number, update } from "./dom.js";
 import { Pager } from "./pager.js";
 
@@ -17,6 +18,7 @@ import { Pager } from "./pager.js";
  * @property {(row: any) => any} [version] New rows, and those whose version changes, are highlighted briefly.
  * @property {string} [empty] Shown instead of a table without rows.
  * @property {boolean} [hasTools] Whether the table has a filter.
+ * @property {string | null} [query] The name of its filter in the address. Null in the side panel, which has no address.
  * @property {number} [pageSize]
  */
 
@@ -40,12 +42,14 @@ export class Table {
    * @param {Column[]} columns
    * @param {TableOptions} options
    */
-  constructor(columns, { key, version, empty = "None.", hasTools = true, pageSize = 100 }) {
+  constructor(columns, { key, version, empty = "None.", hasTools = true, query = "filter", pageSize = 100 }) {
     this.#columns = columns;
     this.#key = key;
     this.#version = version;
     this.#pager = new Pager(pageSize, () => this.#show());
-    this.search = el("input", { type: "search", placeholder: "Filter", "aria-label": "Filter", oninput: () => this.rewind() });
+    this.search = hasTools && query
+      ? queryField(query, "Filter", () => this.rewind())
+      : el("input", { type: "search", placeholder: "Filter", "aria-label": "Filter", oninput: () => this.rewind() });
     this.#heads = columns.map((column) => el("th", { class: column.isNumber && "number", scope: "col" },
       el("button", { onclick: () => this.#sort(column) }, column.name)));
 

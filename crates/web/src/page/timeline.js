@@ -1,5 +1,6 @@
 // Follows who owns the partitions of a cluster, a network or one partition, and keeps their picture current.
 
+import { workerLink } from "./addresses.js";
 import { call, callList, orIfMissing, retry } from "./api.js";
 import { hasQuorum, staleness } from "./contact.js";
 import { el, update } from "./dom.js";
@@ -19,6 +20,8 @@ export class Timeline {
   #lanes;
   /** @type {Ownership | null} */
   #ownership = null;
+  /** @type {Map<number, string[]>} The workers whose sessions ended, by revision. */
+  #lostWorkers = new Map();
   #openedMs = Date.now();
   #from = WHOLE_HISTORY;
   /** Aborted when the user asks for the whole history. */
@@ -28,12 +31,12 @@ export class Timeline {
   /**
    * @param {Scope} scope
    * @param {import("./access.js").Access} access
-   * @param {ConstructorParameters<typeof Lanes>[0]} actions
+   * @param {(owner: string) => void} [onCount] What a click on the number of a lane does.
    */
-  constructor(scope, access, actions = {}) {
+  constructor(scope, access, onCount) {
     this.#scope = scope;
     this.#access = access;
-    this.#lanes = new Lanes(actions);
+    this.#lanes = new Lanes({ nameOf: (worker) => workerLink(worker, access), onCount });
     this.element = el("div", { id: "timeline" }, el("h2", {}, "Owners over time"), this.#lanes.element, this.#note);
   }
 
@@ -44,7 +47,19 @@ export class Timeline {
   async follow(signal) {
     const timer = setInterval(() => document.hidden || this.#draw(), REDRAW_MS);
     signal.addEventListener("abort", () => clearInterval(timer));
+    await Promise.all([this.#followOwners(signal), this.#access.readsAll("workers") && this.#followWorkers(signal)]);
+  }
 
+  /** @param {AbortSignal} signal */
+  #followWorkers(signal) {
+    return withinHistory(WHOLE_HISTORY, (from) => replay(from, { kinds: ["worker"] }, ({ revision, notices = [] }) => {
+      const lost = notices.filter((notice) => notice.type === "worker_lost");
+      if (lost.length > 0) this.#lostWorkers.set(revision, lost.map((notice) => notice.subject));
+    }, signal));
+  }
+
+  /** @param {AbortSignal} signal */
+  async #followOwners(signal) {
     const { partitions, revision } = await this.#count(signal);
     if (!this.#scope.partition) {
       const past = await readNotices(this.#access.readsAll("workers") ? ["worker"] : [], signal);
@@ -83,7 +98,7 @@ export class Timeline {
    */
   async #count(signal) {
     const { counts, revision } = await retry(() => countOwners(this.#scope, this.#access, signal), signal);
-    this.#ownership = new Ownership(counts, revision);
+    this.#ownership = new Ownership(counts, revision, this.#lostWorkers);
     this.#draw();
     return { partitions: [...counts.values()].reduce((sum, amount) => sum + amount, 0), revision };
   }
