@@ -179,6 +179,7 @@ class ShardWorker:
         self.is_killed = threading.Event()
         # If this is set, the worker gives back every shard with it.
         self.error: str | None = None
+        self.ignores_releases = False
         threading.Thread(target=self.run, daemon=True).start()
 
     def run(self) -> None:
@@ -189,7 +190,7 @@ class ShardWorker:
                 time.sleep(0.2)
                 continue
             outcome = {"type": "failed", "error": self.error} if self.error else {"type": "released"}
-            ended = [it for it in response["shards"] if it["release"] or self.error]
+            ended = [it for it in response["shards"] if (it["release"] and not self.ignores_releases) or self.error]
             reports = [{"partition": it["partition"], "token": it["token"], **outcome} for it in ended]
             self.request |= {"cursor": response["cursor"], "reports": reports}
 
@@ -226,8 +227,11 @@ def shard_set(
 
 
 @contextlib.contextmanager
-def reported_ring(cluster: Cluster, workers: int, unreachable: str, error: str) -> Iterator[None]:
-    """Registers workers that each send to the next three, and reports their links."""
+def reported_ring(cluster: Cluster, workers: int, unreachable: str, error: str) -> Iterator[Callable[[bool], None]]:
+    """Registers workers that each send to the next three, and reports their links.
+
+    Yields a function that reports the links to `unreachable` as up or broken.
+    """
     names = [f"r{number:04}" for number in range(workers)]
     sessions = {it: cluster.call("session/open", {"ttl_ms": 600_000})["session"] for it in names}
     for name, session in sessions.items():
@@ -245,14 +249,20 @@ def reported_ring(cluster: Cluster, workers: int, unreachable: str, error: str) 
         found = cluster.call("store/range", {"selector": {"kind": "link", "prefix": "r"}, "limit": len(edges)})["records"]
         return [it["value"] for it in found] if len(found) == len(edges) else None
 
-    reports: dict[str, list[dict]] = {it: [] for it in names}
-    for link in wait_for(links, "all links"):
-        one, other = link["from"]["worker"], link["to"]["worker"]
-        seen = {"broken": error} if other == unreachable else {"up": True}
-        reports[one].append({"from": one, "to": other, "epoch": link["epoch"]} | seen)
-    for name, own in reports.items():
-        cluster.call("holder/report-links", {"session": sessions[name], "reports": own})
-    yield
+    def report(chosen: list[dict], is_up: bool) -> None:
+        reports: dict[str, list[dict]] = {}
+        for link in chosen:
+            one, other = link["from"]["worker"], link["to"]["worker"]
+            seen = {"up": True} if is_up else {"broken": error}
+            reports.setdefault(one, []).append({"from": one, "to": other, "epoch": link["epoch"]} | seen)
+        for name, own in reports.items():
+            cluster.call("holder/report-links", {"session": sessions[name], "reports": own})
+
+    found = wait_for(links, "all links")
+    failing = [it for it in found if it["to"]["worker"] == unreachable]
+    report([it for it in found if it not in failing], True)
+    report(failing, False)
+    yield lambda is_up: report(failing, is_up)
     cluster.run("network", "delete", "ring")
     for name, session in sessions.items():
         cluster.call("worker/leave", {"name": name, "session": session})

@@ -4,6 +4,7 @@
     pictures.py --binary target/debug/quorate [--scene SCENE]... DIR
 
 dataflow  a healthy, a slow and a stuck network; dataflow-healthy.png is docs/guides/views.png
+ingestion the service of docs/guides/ingestion.md: healthy, with a tenant that waits for a licence, and after a worker has died
 links     the links among 1,000 workers; links.png is docs/concepts/links.png
 8, 10000  that many shards: healthy, after a worker and the leader have died, and without a quorum, each also at phone
           width; 8-failover-overview.png is docs/guides/page.png, and 8-failover-set.png is docs/guides/owners.png
@@ -14,9 +15,13 @@ import contextlib
 import os
 import pathlib
 import signal
+import socket
+import subprocess
+import sys
 import time
+import urllib.parse
 
-from harness import Cluster, reported_ring, shard_set, start_browser, wait_for
+from harness import ROOT, Cluster, reported_ring, shard_set, start_browser, wait_for
 from selenium import webdriver
 
 EDGES = "web>parse mobile>parse parse>validate validate>price price>billing price>archive"
@@ -76,6 +81,51 @@ def dataflow(cluster: Cluster, camera: Camera) -> None:
         camera.save(f"dataflow-{view or 'overview'}")
 
 
+def start_ingest_worker(cluster: Cluster, name: str) -> subprocess.Popen:
+    # The example announces the address that it is given, so it cannot take port 0.
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        address = f"127.0.0.1:{free.getsockname()[1]}"
+    endpoints = ",".join(urllib.parse.urlsplit(it["metrics"]).netloc for it in cluster.ready["members"])
+    script = ROOT / "crates/cli/examples/workers/ingest.py"
+    command = [sys.executable, script, name, address, cluster.folder / "totals.db", endpoints]
+    cluster.children.append(subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL))
+    return cluster.children[-1]
+
+
+def ingestion(cluster: Cluster, camera: Camera) -> None:
+    def save_views(situation: str, views: dict[str, str]) -> None:
+        for name, view in views.items():
+            camera.open(view)
+            camera.save(f"ingestion-{situation}-{name}")
+
+    def routes() -> list[dict]:
+        return cluster.call("partition/list-routes", {})["routes"]
+
+    cluster.run("pool", "create", "licences", "--capacity", "licence=[l1,l2,l3]")
+    cluster.run("shards", "create", "ingest", "--named", "--pool", "licences", "--needs", "licence=1")
+    cluster.run("shards", "add", "ingest", "acme", "globex")
+    cluster.run("shards", "add", "ingest", "initech", "--needs", "gpu=1")
+    cluster.run("shards", "create", "totals", "4")
+    cluster.run("shards", "connect", "ingest", "totals")
+    workers = {name: start_ingest_worker(cluster, name) for name in "ab"}
+    wait_for(lambda: len({it["owner"]["worker"] for it in routes() if it["state"] == "serving"}) == 4, "four owners")
+    views = {"overview": "", "set": "network/ingest", "partition": "partition/ingest/initech"}
+    save_views("healthy", views | {"totals": "network/totals", "links": "links", "workers": "workers"})
+
+    cluster.run("shards", "add", "ingest", "hooli")
+    save_views("waiting", views | {"partition": "partition/ingest/hooli", "pools": "pools"})
+
+    for label in ("nightly", "by hand"):
+        cluster.spawn("--label", label, "lock", "backup", "--", "sleep", "600")
+    for limit in (100, 250):
+        cluster.run("--label", "deploy", "kv", "put", "tenants/acme", f'{{"events_per_second": {limit}}}')
+    save_views("store", {"locks": "locks", "sessions": "sessions", "keys": "keys", "key": "key?name=tenants/acme"})
+
+    workers["a"].kill()
+    wait_for(lambda: not any(it["owner"] and it["owner"]["worker"].endswith(".a") for it in routes()), "expired sessions")
+    save_views("failover", {"overview": "", "partitions": "partitions", "worker": "worker/ingest.a", "history": "history"})
+
+
 def links(cluster: Cluster, camera: Camera) -> None:
     with reported_ring(cluster, 1_000, unreachable="r0777", error="cannot connect: connection timed out"):
         camera.open("links")
@@ -120,6 +170,7 @@ def shards(cluster: Cluster, camera: Camera, sets: dict[str, int]) -> None:
 
 SCENES = {
     "dataflow": dataflow,
+    "ingestion": ingestion,
     "links": links,
     "8": lambda cluster, camera: shards(cluster, camera, {"carts": 8}),
     "10000": lambda cluster, camera: shards(cluster, camera, {"carts": 4_000, "sessions": 4_000, "users": 2_000}),
