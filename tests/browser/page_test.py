@@ -22,7 +22,19 @@ import zlib
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from harness import NGINX, PATIENCE_S, ROOT, Cluster, Proxy, ShardWorker, reported_ring, shard_set, start_browser, stop, wait_for
+from harness import (
+    NGINX,
+    PATIENCE_S,
+    ROOT,
+    Cluster,
+    Proxy,
+    ShardWorker,
+    reported_ring,
+    shard_set,
+    start_browser,
+    stop,
+    wait_for,
+)
 from selenium.common.exceptions import WebDriverException
 from selenium.webdriver.common.by import By
 from selenium.webdriver.common.keys import Keys
@@ -88,12 +100,15 @@ OPEN_SESSION = """
     await fetch("v1/session/open", { method: "POST", headers: { Authorization: `Bearer ${token}` }, body });
     done();
 """
-SET_FILTER = """
-    const [field, text] = arguments;
-    Object.assign(field, field.type === "checkbox" ? { checked: true } : { value: text });
-    for (const type of ["input", "change"]) field.dispatchEvent(new Event(type));
+FILTERS = 'document.querySelectorAll("main input[type=search], main select, main input[name=internal]")'
+READ_FILTERS = f"return [...{FILTERS}].map((field) => [field.value, field.checked])"
+SET_FILTERS = f"""
+    for (const [number, field] of {FILTERS}.entries()) {{
+      if (field.type === "checkbox") field.checked = true;
+      else field.value = field.type === "search" ? `${{number}} & ?` : "check";
+      for (const type of ["input", "change"]) field.dispatchEvent(new Event(type));
+    }}
 """
-FILTERS = "main input[type=search], main select, main input[name=internal]"
 
 
 class Views:
@@ -312,7 +327,7 @@ class Plain(Views, unittest.TestCase):
             self.browser.switch_to.window(window)
             self.shows("2 in windows", "#problems")
             self.shows_event("created windows")
-            self.assertEqual(self.text("#state"), "live")
+            self.shows("^live$", "#state")
 
     def test_v_an_open_value_follows_its_key(self) -> None:
         self.page = self.cluster.page
@@ -367,28 +382,25 @@ class Plain(Views, unittest.TestCase):
         self.until(lambda: self.all("[data-folder='0-closed/'][aria-expanded=false]"), "a closed folder")
         self.assertIn(self.browser.execute_script(STORE_BYTES), range(1, 100_000))
 
-    def test_v_every_filter_survives_a_reload(self) -> None:
+    def test_v_every_filter_is_in_the_url(self) -> None:
         self.page = self.cluster.page
 
-        def filters(loaded: str) -> list:
-            self.until(lambda: self.all(loaded), loaded)
-            return self.all(FILTERS)
+        def filters(view: str) -> list:
+            self.shows(f"(?i)^{view.removeprefix('network/')}$", "h1")
+            if view.startswith("network/"):
+                self.until(lambda: self.all("option[value=check]"), "dead letters")
+            return self.browser.execute_script(READ_FILTERS)
 
-        def states(fields: list) -> list:
-            return [(it.get_property("value"), it.is_selected()) for it in fields]
-
-        views = dict.fromkeys(("pools", "links", "workers", "networks", "keys", "sessions", "locks", "history"), "main input")
-        for view, loaded in (views | {"network/orders": "#dead-letters option[value=check]"}).items():
-            self.browser.get("about:blank")
+        for view in ("pools", "links", "workers", "networks", "keys", "sessions", "locks", "history", "network/orders"):
             self.show(view)
-            fields = filters(loaded)
-            for number, field in enumerate(fields):
-                text = "check" if field.tag_name == "select" else f"{number} & ?"
-                self.browser.execute_script(SET_FILTER, field, text)
-            typed = states(fields)
-            self.until(lambda fields=fields: self.browser.current_url.count("=") == len(fields), "each filter in the URL")
-            self.browser.refresh()
-            self.assertEqual(states(filters(loaded)), typed, view)
+            count = len(filters(view))
+            self.browser.execute_script(SET_FILTERS)
+            typed = filters(view)
+            self.until(lambda count=count: self.browser.current_url.count("=") == count, "each filter in the URL")
+            self.show("worker/absent")
+            self.shows("^absent$", "h1")
+            self.browser.back()
+            self.assertEqual(filters(view), typed, view)
 
     def test_w_a_pool_shows_its_queue_in_order_with_reasons_and_units(self) -> None:
         self.page = self.pages[-1]
@@ -728,7 +740,12 @@ class Plain(Views, unittest.TestCase):
         self.until(lambda: len(self.all("#members a")) == 2, "these links in a new document")
         self.show("workers")
         self.shows("w3", "tbody")
-        os.kill(self.cluster.ready["members"][0]["pid"], signal.SIGKILL)
+        pid = self.cluster.ready["members"][0]["pid"]
+        os.kill(pid, signal.SIGSTOP)
+        try:
+            self.shows("^No response. This is the last known state", "#stale")
+        finally:
+            os.kill(pid, signal.SIGKILL)
         self.until(lambda: not self.browser.current_url.startswith(self.page), "another address")
         self.shows("^live$", "#state")
         self.shows("w3", "tbody")

@@ -9,8 +9,8 @@ const WITHOUT_QUORUM = "Workers that reach no leader stop serving when their ses
 /**
  * @typedef {object} Failure Why a poll or stream fails.
  * @property {string} message
- * @property {boolean} isReachable Whether the coordinator has responded.
- * @property {boolean} [isFinal] Whether it is not retried.
+ * @property {boolean} isReachable False if the UI should fail over.
+ * @property {string} [title] For a failure that is not a lost connection. Its `message` is then a whole sentence.
  *
  * @typedef {object} Coordinator What the coordinator of this page says about itself.
  * @property {number} id
@@ -49,7 +49,7 @@ export const onContact = (listener, signal) => changes.addEventListener("change"
 export function staleness() {
   const stale = (title, cause) => ({ title, cause, sinceMs: staleSinceMs });
   const failure = unreachable() ?? (hasQuorum() ? [...failures.values()][0] : null);
-  if (failure?.isFinal) return stale("Not updating", `The page has stopped reading: ${failure.message}.`);
+  if (failure?.title) return stale(failure.title, failure.message);
   if (failure) return stale("Connection lost", `Retrying: ${failure.message}.`);
   if (hasQuorum()) return null;
 
@@ -83,7 +83,7 @@ export function report(source, failure) {
  */
 export function reportStopped(error, signal) {
   if (signal.aborted) return;
-  report(signal, { message: error.message, isReachable: true, isFinal: true });
+  report(signal, { title: "Not updating", message: `The page has stopped reading: ${error.message}.`, isReachable: true });
   signal.addEventListener("abort", () => report(signal));
 }
 

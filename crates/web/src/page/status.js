@@ -1,8 +1,12 @@
 // Asks the coordinator whether it has a quorum and who the user is, and marks the whole page while its data is stale.
 
 import { callCoordinator, poll } from "./api.js";
-import { failOver, onContact, otherPages, reportStopped, setCoordinator, staleness } from "./contact.js";
+import { failOver, onContact, otherPages, report, reportStopped, setCoordinator, staleness } from "./contact.js";
 import { clock, el, update } from "./dom.js";
+
+/** A frozen coordinator causes no error until a call times out, so the page stops being live when its status is this late. */
+const OVERDUE_MS = 3_000;
+const OVERDUE = { title: "No response", message: "The coordinator is frozen or overloaded, or the network drops packets.", isReachable: true };
 
 const state = document.getElementById("state");
 const banner = document.getElementById("stale");
@@ -19,13 +23,25 @@ export function followStatus(onIdentity) {
   const check = async () => {
     // A local read, which does not wait for an election.
     const whoAmI = callCoordinator("access/who-am-i", { read: { consistency: "local" } });
-    const [{ account, unlimited, permissions }] = await Promise.all([whoAmI, readStatus()]);
+    const [{ account, unlimited, permissions }] = await staleIfOverdue(Promise.all([whoAmI, readStatus()]));
     const identity = { account, unlimited, permissions };
     if (JSON.stringify(identity) !== known) onIdentity(identity);
     known = JSON.stringify(identity);
     await failOver();
   };
   poll(check, signal).catch((error) => reportStopped(error, signal));
+}
+
+/**
+ * @template T
+ * @param {Promise<T>} response
+ */
+function staleIfOverdue(response) {
+  const timer = setTimeout(() => report(response, OVERDUE), OVERDUE_MS);
+  return response.finally(() => {
+    clearTimeout(timer);
+    report(response);
+  });
 }
 
 async function readStatus() {
