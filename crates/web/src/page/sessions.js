@@ -2,12 +2,13 @@
 
 import { callList, poll } from "./api.js";
 import { clock, el, jobText } from "./dom.js";
-import { exactText } from "./exact.js";
+import { exactBytes } from "./exact.js";
+import { keyBytes } from "./store.js";
 import { Table } from "./table.js";
 
 /**
  * @typedef {{ id: string, ttl_ms: number, label: string, account: string, job: object | null }} Session
- * @typedef {{ lock: string, position: number, token: number, queued_ms: number | null, session: Session | null }} Contender
+ * @typedef {{ lock?: string, lock_base64?: string, position: number, token: number, queued_ms: number | null, session: Session | null }} Contender
  */
 
 /**
@@ -34,7 +35,7 @@ export async function sessions(place, signal, access) {
 }
 
 /** @type {(contender: Contender) => string} As `quorate lock` takes it. */
-const lockName = (contender) => exactText(contender.lock.replace(/^lock\//, ""));
+const lockName = (contender) => exactBytes(keyBytes({ key: contender.lock, key_base64: contender.lock_base64 }).replace(/^lock\//, ""));
 
 /** @type {(contender: Contender) => string} */
 const placeInQueue = ({ position }) => (position === 0 ? "holds it" : `waits, #${position}`);
@@ -48,7 +49,7 @@ export async function locks(place, signal) {
     { name: "Asked at", value: (row) => row.queued_ms, cell: (row) => (row.queued_ms ? clock(row.queued_ms) : ""), isOptional: true },
     { name: "Token", value: (row) => (row.position === 0 ? row.token : "") },
     { name: "Session", value: (row) => row.session?.id },
-  ], { key: (row) => `${row.lock} ${row.token}`, version: (row) => row.position, empty: "No lock is held." });
+  ], { key: (row) => `${lockName(row)} ${row.token}`, version: (row) => row.position, empty: "No lock is held." });
   place.append(el("h1", {}, "Locks"), table.element);
   await poll(async () => table.update((await callList("session/list-locks", {}, signal)).contenders), signal);
 }
