@@ -575,7 +575,8 @@ class Plain(Views, unittest.TestCase):
         with shard_set(self.cluster, "broken", 1, "a") as workers:
             workers["a"].error = MARKUP
             self.show("partition/broken/0")
-            self.shows(f"no owner. .*broken.a.* {re.escape(MARKUP)}", "#explanation")
+            self.shows("no owner. .* gave it back", "#explanation")
+            self.shows(f"Given back by broken.a Last error {re.escape(MARKUP)}", "#facts")
             self.assertEqual(self.all("main b, main img"), [], "markup stays text")
 
     def test_w_no_word_is_split_on_a_phone(self) -> None:
