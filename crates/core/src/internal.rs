@@ -46,7 +46,7 @@ pub use crate::{
     },
     registry::{
         policy::timing,
-        unsettled::{owned_by, started_unsettled, unsettled},
+        unsettled::{owned_by, started_unsettled, unsettled, unsettled_in},
     },
     sessions::{
         apply::eviction::{Eviction, is_evicted},
@@ -137,8 +137,9 @@ pub mod shard_set {
                 Members, SHARDS, SHARDS_MAX, ShardSet, definition_key, former, has_options,
                 lineage, names, options_of, refuse_as_network,
                 workers::{
-                    RESIZABLE_LABEL, SETS_LABEL, WorkerOptions, initial_count, is_resizable,
-                    knows_sets, set_of, shard_set_label, shown_worker, worker_name,
+                    RESIZABLE_LABEL, SETS_LABEL, WorkerOptions, initial_count, is_dedicated,
+                    is_resizable, knows_sets, set_of, sets_of, shard_set_label, shown_worker,
+                    worker_name,
                 },
             },
         },
@@ -217,12 +218,13 @@ pub mod policy {
         options::{HOLD_MS_MAX, ownership_options},
         policy::{
             Breaker, Continuity, Drain, FAILED_SESSIONS_MAX, Handoff, Lifetime, Motion,
-            PROBATION_CRASHES, PartitionFacts, PolicyCommand, PolicyRecord, PolicyStep, Purpose,
-            SUSPECT_CRASHES, Share, Standing, StateLoss, Suspect, WARM_UP_LABEL, active, alone,
-            breaker, continuity, cordons, digest, due, expects_worker, has_announced_stop,
-            is_cordoned, is_enabled, is_owed, is_served, is_stopping, is_warming_up, lifetime,
-            needs_gate, needs_room, of_partition, of_partitions, of_partitions_where, plans_shares,
-            reserved_for, serves_any, share_of, suspects,
+            PROBATION_CRASHES, PartitionFacts, PolicyCommand, PolicyRecord, PolicySnapshot,
+            PolicyStep, PolicySubject, Purpose, SUSPECT_CRASHES, Share, Standing, StateLoss,
+            Suspect, WARM_UP_LABEL, active, active_in, alone, breaker, continuity, cordons, digest,
+            due, expects_worker, has_announced_stop, is_cordoned, is_enabled, is_owed, is_served,
+            is_stopping, is_warming_up, lifetime, needs_gate, needs_room, of_partition,
+            of_partitions, of_partitions_in, of_partitions_where, plans_shares, reserved_for,
+            serves_any, share_of, suspects,
         },
     };
 

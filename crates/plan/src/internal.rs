@@ -4,7 +4,8 @@ pub use crate::cluster::{
     balancing::{
         join::{Joiners, SharePlan, share_with},
         restraints::{
-            Restrained, Restraints, rebalance_within, relative_loads, without_reported_loads,
+            Restrained, Restraints, rebalance_under, rebalance_within, relative_loads,
+            without_reported_loads,
         },
     },
     explanations::{
@@ -15,7 +16,9 @@ pub use crate::cluster::{
     holds::{Cause, Held, Holds, MassLoss},
     moves::{
         gate::{Blocked, Gate},
-        operations::{Operation, Step, may_have_operations, operations},
+        operations::{
+            Operation, Step, may_have_operations, operations, operations_in, scopes_with_operations,
+        },
     },
     placement::{
         links::is_outage,
@@ -24,6 +27,9 @@ pub use crate::cluster::{
         standby_ledger::StandbyLedger,
         standbys::{StandbyPlan, place_standbys},
     },
-    view::fleet_views::FleetViews,
+    view::{
+        fleet_views::FleetViews,
+        scopes::{Scope, Scopes, Selection},
+    },
 };
 pub use crate::pools::{Excess, PoolDecision, PoolQueue, Wait, describe_waits, place_together};

@@ -2,6 +2,7 @@
 
 mod loads;
 mod needs;
+mod neighbors;
 
 use std::collections::{BTreeMap, BTreeSet};
 

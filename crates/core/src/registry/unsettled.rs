@@ -64,7 +64,7 @@ pub fn started_unsettled(state: &State) -> impl Iterator<Item = Found<'_, Partit
 }
 
 /// Returns the partitions of one set or network that are unowned, moving or deleted.
-pub(crate) fn unsettled_in<'a>(
+pub fn unsettled_in<'a>(
     state: &'a State,
     network: &Name,
 ) -> impl Iterator<Item = &'a Partition> + use<'a> {

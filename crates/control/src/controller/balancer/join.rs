@@ -3,7 +3,10 @@
 //! Plans only while a worker is due ([`Joins`]) or uneven, and then only after workers or owners have
 //! changed. Any other write costs one read of its event.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use quorate_core::{
     Command, Key, Name, SessionId, State,
@@ -11,11 +14,12 @@ use quorate_core::{
         owned_by,
         policy::{PolicyCommand, active, digest, is_served, plans_shares},
         started_unsettled,
+        timing::RETRY_MS,
     },
     registry::plan::{Basis, Move},
     store::rejection::Reason,
 };
-use quorate_plan::internal::{FleetViews, Gate, Holds, Joiners, SharePlan};
+use quorate_plan::internal::{FleetViews, Gate, Holds, Joiners, Scope};
 
 use super::{act, joins::Joins};
 use crate::{
@@ -41,6 +45,8 @@ pub(super) struct Shares {
     /// What the last periodic pass has found, until the next plan takes it.
     uneven: BTreeSet<Name>,
     views: Followed<FleetViews>,
+    /// When each of them was last used. They take twice the memory of any other view, and are needed only while workers join.
+    used_ms: BTreeMap<Scope, u64>,
     /// Whether the last plan was empty and nothing relevant has changed since.
     is_settled: bool,
     /// The digest of the policy records, if a worker of the last plan must wait.
@@ -51,6 +57,10 @@ pub(super) struct Shares {
 impl Shares {
     /// Reads the new events. A worker that waits is also examined in each periodic pass.
     pub(super) fn follow(&mut self, state: &State, now_ms: u64, is_periodic: bool) {
+        if is_periodic {
+            self.used_ms.retain(|_, at_ms| now_ms.abs_diff(*at_ms) < RETRY_MS);
+            self.views.retain(|scope| self.used_ms.contains_key(scope));
+        }
         self.views.follow(state);
         let changed = self.joins.follow(state, now_ms, is_periodic);
         let joiners = self.joins.joiners(state, now_ms);
@@ -73,15 +83,29 @@ impl Shares {
     pub(super) fn plan(&mut self, state: &State, now_ms: u64) -> Vec<Action> {
         self.is_settled = true;
         self.joiners.uneven = std::mem::take(&mut self.uneven);
-        let Some(views) = self.views.current(state) else { return Vec::new() };
-        let SharePlan { mut moves, unsettled, .. } = views.share_with(state, &self.joiners);
+        let holds = Holds::of(state, now_ms);
+        let lacking = self.joiners.due.union(&self.joiners.uneven);
+        let workers = lacking.filter_map(|name| state.worker(name));
+        let scopes: BTreeSet<Scope> =
+            workers.map(|worker| self.views.scopes().of_worker(worker)).collect();
+
+        let mut moves = Vec::new();
+        let mut waiting = holds.closed.clone();
+        let mut clusters = Vec::new();
+        for (scope, views) in self.views.current(state, &scopes) {
+            self.used_ms.insert(scope.clone(), now_ms);
+            let plan = views.share_under(state, &self.joiners, &holds);
+            waiting.extend(plan.unsettled);
+            if !plan.moves.is_empty() {
+                moves.extend(plan.moves);
+                clusters.push(FleetViews::cluster(views));
+            }
+        }
         if !moves.is_empty() {
-            let mut gate = Gate::of(views.cluster(), state, now_ms);
+            let mut gate = Gate::of_views(&clusters, state, now_ms);
             moves.retain(|planned| gate.accepts(planned));
         }
 
-        let mut waiting = unsettled;
-        waiting.extend(Holds::of(state, now_ms).closed);
         let settled = settled(state, &(&self.joiners.due - &waiting));
         self.awaited = (settled.len() < self.joiners.due.len()).then(|| digest(state));
         self.is_settled = moves.is_empty() && settled.is_empty();

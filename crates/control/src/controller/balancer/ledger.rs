@@ -1,4 +1,4 @@
-//! The balancer's view of the cluster, updated incrementally so that the cost of a reconcile pass
+//! The balancer's view of each scope, updated incrementally so that the cost of a reconcile pass
 //! depends only on the changes. Pure.
 //!
 //! It can be rebuilt from the state and the current time, except for one hint: which workers are being relieved.
@@ -6,36 +6,55 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
-    Key, Kind, Name, Partition, PartitionId, PartitionState, Revision, State,
+    Key, Name, Partition, PartitionId, PartitionState, Revision, State,
     internal::{policy, replicas::standbys_of, timing::PATIENCE_MS},
     registry::plan::counts_on,
 };
 use quorate_plan::{
     cluster::{ClusterError, ClusterView},
-    internal::relative_loads,
+    internal::{Scope, Selection, relative_loads},
 };
 
-use crate::controller::{changes, timeline::Timeline};
+use crate::controller::{
+    followed::{Followed, PolicyChanges, View},
+    timeline::Timeline,
+};
 
 /// A worker is hot from above this share of the fair load, until it is back at the second.
 const HOT_PPM: u64 = 2_000_000;
 const RELIEVED_PPM: u64 = 1_250_000;
 
-/// The balancer's cluster view, plus the partitions that are being released or may be in cooldown.
+/// The ledgers of all scopes.
+#[derive(Debug, Default)]
+pub(super) struct Ledgers {
+    ledgers: Followed<Ledger>,
+    policies: PolicyChanges,
+    /// The workers that are being relieved. They outlast a rebuild of their ledger.
+    hot: BTreeMap<Scope, BTreeSet<Name>>,
+}
+
+/// A scope that is to be planned.
+pub(super) struct Due<'a> {
+    pub(super) ledger: &'a mut Ledger,
+    /// Its workers that are being relieved.
+    pub(super) hot: &'a mut BTreeSet<Name>,
+}
+
+/// The balancer's view of one scope, plus the partitions that are being released or may be in cooldown.
 #[derive(Debug)]
 pub(super) struct Ledger {
-    /// The last revision included in the view.
-    seen: Revision,
-    view: ClusterView,
+    pub(super) view: ClusterView,
+    /// Whether the last plan has found nothing to do, however much time passes.
+    pub(super) is_settled: bool,
+    /// The cooldown by which `grants` has been pruned.
+    cooldown_ms: u64,
     /// Partitions that are being released, or whose moves are queued.
     releasing: BTreeSet<PartitionId>,
     /// The other partitions that may still be in cooldown, keyed by the revision of their epoch.
     grants: BTreeMap<Revision, Cohort>,
     /// Reverse index of `grants`.
     granted_at: BTreeMap<PartitionId, Revision>,
-    /// The workers that are being relieved.
-    hot: BTreeSet<Name>,
-    /// Their partitions whose cooldown the last pass has cut short.
+    /// The partitions of hot workers whose cooldown the last pass has cut short.
     freed: Vec<PartitionId>,
 }
 
@@ -48,64 +67,79 @@ struct Cohort {
     in_cooldown: bool,
 }
 
-impl Ledger {
-    /// Builds the ledger with a full scan of the state.
-    ///
-    /// # Errors
-    /// Fails only if the state violates its invariants.
-    fn of(state: &State) -> Result<Self, ClusterError> {
-        let view = ClusterView::of(state)?;
-        let (releasing, grants, granted_at, hot, freed) = Default::default();
-        let mut ledger =
-            Self { seen: state.revision(), view, releasing, grants, granted_at, hot, freed };
-        state.all::<Partition>().for_each(|(id, partition)| ledger.take(id, Some(partition)));
+impl Ledgers {
+    /// Returns the scopes in which something may have to move, with their ledgers up to date. The caller must plan each.
+    pub(super) fn due(&mut self, state: &State) -> Vec<Due<'_>> {
+        self.ledgers.read(state);
+        let scopes = self.ledgers.scopes().clone();
+        self.ledgers.retain(|scope| !scopes.lacks_workers(scope));
+        self.hot.retain(|scope, _| !scopes.lacks_workers(scope));
+
+        let with_new_policies = self.policies.follow(state, &scopes);
+        let mut due = BTreeSet::new();
+        for scope in scopes.all().filter(|scope| !scopes.lacks_workers(scope)) {
+            let is_settled = self.ledgers.unchanged(&scope).is_some_and(|ledger| ledger.is_settled);
+            if !is_settled || with_new_policies.contains(&scope) {
+                self.hot.entry(scope.clone()).or_default();
+                due.insert(scope);
+            }
+        }
+
+        let mut hot: BTreeMap<&Scope, &mut BTreeSet<Name>> = self.hot.iter_mut().collect();
+        let ledgers = self.ledgers.current(state, &due).into_iter();
+        ledgers
+            .filter_map(|(scope, ledger)| Some(Due { ledger, hot: hot.remove(scope)? }))
+            .collect()
+    }
+
+    /// Reads changes that move no partition, so that the ledgers outlive the history.
+    pub(super) fn skip(&mut self, state: &State) {
+        self.ledgers.read(state);
+    }
+}
+
+impl View for Ledger {
+    fn build(state: &State, selection: Selection) -> Result<Self, ClusterError> {
+        let mut ledger = Self {
+            view: ClusterView::of_selection(state, selection.clone())?,
+            is_settled: false,
+            cooldown_ms: state.settings().balance_cooldown_ms,
+            releasing: BTreeSet::new(),
+            grants: BTreeMap::new(),
+            granted_at: BTreeMap::new(),
+            freed: Vec::new(),
+        };
+        ledger.take_all(state, &selection);
         Ok(ledger)
     }
 
-    /// Updates `known` with the changes since its revision, or rebuilds it if they cannot be
-    /// applied incrementally.
-    ///
-    /// # Errors
-    /// As [`Ledger::of`].
-    pub(super) fn follow(known: Option<Self>, state: &State) -> Result<Self, ClusterError> {
-        let Some(mut ledger) = known else { return Self::of(state) };
-        ledger.freed.drain(..).for_each(|id| ledger.view.rest(&id, true));
-        let rebuilt = |hot| Self::of(state).map(|it| Self { hot, ..it });
-        let Some(changes) = changes::since(state, ledger.seen) else { return rebuilt(ledger.hot) };
-        // These are most of the changes, and no view reads them.
-        let is_read =
-            |kind| !matches!(kind, Kind::Entry | Kind::ConnectionStatus | Kind::Edge | Kind::Link);
-        let recleared: Vec<Key> =
-            changes::recleared(state, ledger.seen).iter().map(Key::partition).collect();
-        let changed = changes.map(|it| it.key).filter(|it| is_read(it.kind));
-        let changed: BTreeSet<_> = changed.chain(&recleared).collect();
-        if !ledger.view.follow(state, changed.iter().copied()) {
-            return rebuilt(ledger.hot);
+    fn update(&mut self, state: &State, selection: Selection, changed: &[&Key]) -> bool {
+        self.freed.drain(..).for_each(|id| self.view.rest(&id, true));
+        let mut changed = changed.to_vec();
+        changed.sort_unstable();
+        changed.dedup();
+        if !self.view.follow_selection(state, selection.clone(), &changed) {
+            return false;
         }
-        for id in changed.into_iter().filter_map(|key| key.as_partition()) {
+        for id in changed.into_iter().filter_map(Key::as_partition) {
             let partition = state.partition(&id).map(|it| &**it);
-            ledger.take(id, partition);
+            self.take(id, partition);
         }
-        ledger.seen = state.revision();
-        Ok(ledger)
-    }
 
-    /// Skips the changes after `since`, none of which can move a partition, so that the ledger outlives the history.
-    pub(super) fn skip(&mut self, state: &State, since: Revision) {
-        let affects_view =
-            |kind| matches!(kind, Kind::Set | Kind::Network | Kind::Role | Kind::Account);
-        let changes = changes::since(state, since).filter(|_| self.seen == since);
-        if changes.is_some_and(|mut all| !all.any(|it| affects_view(it.key.kind)))
-            && changes::recleared(state, since).is_empty()
-        {
-            self.seen = state.revision();
+        // A longer cooldown also applies to the partitions whose shorter one has ended.
+        let cooldown_ms = state.settings().balance_cooldown_ms;
+        if std::mem::replace(&mut self.cooldown_ms, cooldown_ms) < cooldown_ms {
+            self.take_all(state, &selection);
         }
+        true
     }
 
-    pub(super) fn view(&mut self) -> &mut ClusterView {
-        &mut self.view
+    fn cluster(&self) -> &ClusterView {
+        &self.view
     }
+}
 
+impl Ledger {
     /// Returns the worker that each move in flight counts against, except for overdue releases and standbys.
     pub(super) fn in_flight(&self, state: &State, now_ms: u64) -> Vec<Name> {
         let counted = self.releasing.iter().filter_map(|id| {
@@ -121,27 +155,27 @@ impl Ledger {
         counted.collect()
     }
 
-    /// Shortens the cooldown on hot workers. Call it after [`Ledger::rest`]. Returns the workers that are outside
+    /// Updates which workers are `hot`, and shortens the cooldown on those. Call it after [`Ledger::rest`]. Returns the workers that are outside
     /// the tolerance.
     pub(super) fn relieve(
         &mut self,
         state: &State,
+        hot: &mut BTreeSet<Name>,
         timeline: &Timeline,
         now_ms: u64,
     ) -> BTreeSet<Name> {
+        self.view.tie_reserved(state);
         let (loads, settings) = (relative_loads(&self.view), state.settings());
         let is_hot = |(name, ppm): &(&Name, &u64)| {
-            **ppm > if self.hot.contains(*name) { RELIEVED_PPM } else { HOT_PPM }
+            **ppm > if hot.contains(*name) { RELIEVED_PPM } else { HOT_PPM }
         };
-        self.hot = loads.iter().filter(is_hot).map(|(name, _)| name.clone()).collect();
+        *hot = loads.iter().filter(is_hot).map(|(name, _)| name.clone()).collect();
         let is_old = |at: Revision| now_ms.abs_diff(timeline.time_ms(state, at)) >= PATIENCE_MS;
-        let cohorts = self
-            .grants
-            .iter()
-            .filter(|(at, it)| !self.hot.is_empty() && it.in_cooldown && is_old(**at));
+        let cohorts =
+            self.grants.iter().filter(|(at, it)| !hot.is_empty() && it.in_cooldown && is_old(**at));
         for id in cohorts.flat_map(|(_, cohort)| &cohort.partitions) {
             let owner = state.partition(id).and_then(|it| it.owner.as_ref());
-            if owner.is_some_and(|it| self.hot.contains(&it.worker)) {
+            if owner.is_some_and(|it| hot.contains(&it.worker)) {
                 self.view.rest(id, false);
                 self.freed.push(id.clone());
             }
@@ -179,6 +213,14 @@ impl Ledger {
         cooling_down
     }
 
+    fn take_all(&mut self, state: &State, selection: &Selection) {
+        for network in selection.networks(state) {
+            for (id, partition) in state.all_in::<Partition>(&network) {
+                self.take(id, Some(partition));
+            }
+        }
+    }
+
     /// Indexes a partition that the view has just read from the state.
     fn take(&mut self, id: PartitionId, partition: Option<&Partition>) {
         self.releasing.remove(&id);
@@ -202,9 +244,16 @@ impl Ledger {
 }
 
 #[cfg(test)]
-impl Ledger {
+impl Ledgers {
     /// Clears what cannot be rebuilt from the state.
     pub(super) fn forget_hints(&mut self) {
         self.hot.clear();
+    }
+
+    /// Prints the view of each scope that is up to date.
+    pub(super) fn printed_views(&self) -> Vec<String> {
+        let ledgers =
+            self.ledgers.scopes().all().filter_map(|scope| self.ledgers.unchanged(&scope));
+        ledgers.map(|ledger| format!("{:?}", ledger.view)).collect()
     }
 }

@@ -7,7 +7,7 @@
 //!
 //! A plan is computed on one state and rejected if its basis has changed since; it is then
 //! recomputed a few times. After a reconcile pass with nothing to do, later passes return early
-//! until workers, partitions, connections, links, settings or loads change.
+//! until workers, partitions, connections, links, settings or loads change. Then only the scopes with such a change are planned.
 //!
 //! Joining workers get no partitions until they are due. Nothing is planned while the scheduler works off a backlog of
 //! grants: a plan would place all those partitions again, and take CPU time from their failover.
@@ -34,7 +34,7 @@ use quorate_core::{
 use quorate_plan::{Strategies, internal::Joiners};
 
 pub use self::moves::{MovePlan, PlannedMove, plan_now};
-use self::{join::Shares, ledger::Ledger};
+use self::{join::Shares, ledger::Ledgers};
 use super::{
     changes,
     runner::{Action, ActionCount, Controller, Now, Outcome, Pace, Plan, held},
@@ -56,8 +56,7 @@ pub(super) struct Balancer {
     settled: Option<Revision>,
     /// The digest of the policy records at that revision.
     policies: u64,
-    /// `None` before the first reconcile pass.
-    ledger: Option<Ledger>,
+    ledgers: Ledgers,
     /// When this coordinator began to lead, on its monotonic clock.
     leads_since_ms: Option<u64>,
     /// Since when more partitions are unowned than one command grants, on the same clock.
@@ -103,8 +102,8 @@ impl Controller for Balancer {
         self.settled = self
             .settled
             .filter(|since| self.policies == policy::digest(state) && is_unchanged(state, *since));
-        if let Some((ledger, since)) = self.ledger.as_mut().zip(self.settled) {
-            ledger.skip(state, since);
+        if self.settled.is_some() {
+            self.ledgers.skip(state);
         }
         self.settled = self.settled.map(|_| state.revision());
         self.settled.is_none()
@@ -121,7 +120,7 @@ impl Controller for Balancer {
         let excluded = expected | unstable;
         let is_new = self.leads_since_ms.is_none_or(|it| now.elapsed_ms < it + REPORT_MS);
         let MovePlan { moves, why, basis, uneven, held, is_provisional, .. } =
-            moves::plan(&mut self.ledger, state, &self.timeline, now.unix_ms, &excluded, is_new)?;
+            moves::plan(&mut self.ledgers, state, &self.timeline, now.unix_ms, &excluded, is_new)?;
         self.settled = (moves.is_empty() && !is_provisional).then(|| state.revision());
         self.policies = policy::digest(state);
         self.shares.correct(state, uneven);

@@ -12,11 +12,10 @@ use quorate_core::{
 };
 use quorate_plan::{
     cluster::{BalancePolicy, ClusterError, ClusterView, rebalance},
-    internal::{Gate, Restraints, rebalance_within, without_reported_loads},
+    internal::{Gate, Holds, Restrained, Restraints, rebalance_under, without_reported_loads},
 };
-use quorate_platform::log;
 
-use super::ledger::Ledger;
+use super::ledger::{Due, Ledgers};
 use crate::{
     activity::{HoldReason, MoveCause},
     controller::timeline::Timeline,
@@ -48,14 +47,34 @@ impl MovePlan {
     /// Takes the first wave of `plan`. Moves that depend on it are planned again once it has
     /// completed.
     pub fn of(plan: &Plan) -> Self {
-        let first = plan.waves.first().into_iter().flatten();
-        let owned = first.filter(|one| one.from.is_some());
-        let why = owned.clone().take(DESCRIBED_MAX).map(|one| describe_move(plan, one));
-        let why = why.collect::<Vec<_>>().join(", ");
-        let moves = owned
-            .clone()
-            .filter_map(|one| Some((one.partition.clone(), one.to.clone(), cause(&one.reason)?)));
-        Self { moves: moves.collect(), why, basis: plan.basis.of_moves(owned), ..Self::default() }
+        Self::of_all([plan])
+    }
+
+    /// Like `of`, for the plans of different scopes.
+    fn of_all<'a>(plans: impl IntoIterator<Item = &'a Plan>) -> Self {
+        let mut all = Self::default();
+        let mut described = Vec::new();
+        for plan in plans {
+            let first = plan.waves.first().into_iter().flatten();
+            let owned = first.filter(|one| one.from.is_some());
+            for one in owned.clone() {
+                if described.len() < DESCRIBED_MAX {
+                    described.push(describe_move(plan, one));
+                }
+                if let Some(cause) = cause(&one.reason) {
+                    all.moves.push((one.partition.clone(), one.to.clone(), cause));
+                }
+            }
+            let basis = plan.basis.of_moves(owned);
+            all.basis.records.extend(basis.records);
+            all.basis.targets.extend(basis.targets);
+        }
+
+        // Each plan depends on the same settings.
+        all.basis.records.sort();
+        all.basis.records.dedup();
+        all.basis.targets.sort_by(|a, b| a.worker.cmp(&b.worker));
+        Self { why: described.join(", "), ..all }
     }
 }
 
@@ -89,58 +108,111 @@ fn cause(reason: &MoveReason) -> Option<MoveCause> {
     })
 }
 
-/// Plans the moves at `now_ms` (Unix milliseconds), updating the ledger `known` from an earlier
+/// Plans the moves at `now_ms` (Unix milliseconds), updating the ledgers `known` from an earlier
 /// state. The `excluded` workers get no partitions. With `doubts_links`, nothing moves because of a link.
 ///
 /// # Errors
 /// Fails if nothing can move because a fleet's maximum number of moves is in flight, or its gate accepts none.
 pub(super) fn plan(
-    known: &mut Option<Ledger>,
+    known: &mut Ledgers,
     state: &State,
     timeline: &Timeline,
     now_ms: u64,
     excluded: &BTreeSet<Name>,
     doubts_links: bool,
 ) -> Result<MovePlan, HoldReason> {
-    let ledger = match Ledger::follow(known.take(), state) {
-        Ok(ledger) => known.insert(ledger),
-        Err(error) => {
-            log::error!(%error, "the state is inconsistent");
-            return Ok(MovePlan::default());
-        }
-    };
-    let cooling_down = ledger.rest(state, timeline, now_ms);
-    let uneven = match cooling_down {
-        0 => BTreeSet::new(),
-        _ => ledger.relieve(state, timeline, now_ms),
-    };
-    let is_uneven = !uneven.is_empty();
-    let uneven = without_reported_loads(ledger.view(), uneven);
-    let in_flight = ledger.in_flight(state, now_ms);
-    let mut restraints = Restraints::new(excluded, &in_flight, now_ms);
-    restraints.doubts_links = doubts_links;
-    let mut planned =
-        rebalance_within(ledger.view(), state, &BalancePolicy::of(state.settings()), restraints);
-    let mut must_wait = false;
-    if let Some(wave) = planned.plan.waves.first_mut() {
-        let mut gate = Gate::of(ledger.view(), state, now_ms);
-        let count = wave.len();
-        wave.retain(|it| it.from.is_none() || gate.accepts(it));
-        must_wait = wave.len() < count;
-    }
-    let plan = MovePlan::of(&planned.plan);
-    if plan.moves.is_empty() && (planned.is_out_of_budget || must_wait) {
+    let holds = Holds::of(state, now_ms);
+    let pass = Pass { state, timeline, holds: &holds, now_ms, excluded, doubts_links };
+    let mut scopes: Vec<ScopePlan<'_>> =
+        known.due(state).into_iter().map(|due| pass.plan(due)).collect();
+    let must_wait = keep_accepted(&mut scopes, state, now_ms);
+
+    let any = |test: fn(&ScopePlan<'_>) -> bool| scopes.iter().any(test);
+    let plan = MovePlan::of_all(scopes.iter().map(|scope| &scope.planned.plan));
+    if plan.moves.is_empty() && (must_wait || any(|scope| scope.planned.is_out_of_budget)) {
         return Err(HoldReason::UnderWay);
     }
+    let has_closed_workers = any(|scope| scope.planned.has_closed_workers);
     let reasons = [
-        (planned.is_waiting, HoldReason::AwaitingWorkers),
-        (!excluded.is_empty() || planned.has_closed_workers, HoldReason::WorkerBackoff),
-        (is_uneven, HoldReason::Cooldown),
+        (any(|scope| scope.planned.is_waiting), HoldReason::AwaitingWorkers),
+        (!excluded.is_empty() || has_closed_workers, HoldReason::WorkerBackoff),
+        (any(|scope| scope.is_uneven), HoldReason::Cooldown),
     ];
     let held = reasons.into_iter().find_map(|(applies, reason)| applies.then_some(reason));
     let is_provisional =
-        held.is_some() || cooling_down > 0 || !in_flight.is_empty() || planned.changes_with_time;
+        held.is_some() || holds.next_ms.is_some() || any(|scope| scope.is_provisional);
+    let cooling_down = scopes.iter().map(|scope| scope.cooling_down).sum();
+    let uneven = scopes.into_iter().flat_map(|scope| scope.uneven).collect();
     Ok(MovePlan { cooling_down, uneven, held, is_provisional, ..plan })
+}
+
+/// What the plans of all scopes in one pass have in common.
+struct Pass<'a> {
+    state: &'a State,
+    timeline: &'a Timeline,
+    holds: &'a Holds,
+    now_ms: u64,
+    excluded: &'a BTreeSet<Name>,
+    doubts_links: bool,
+}
+
+/// The plan of one scope. The last fields are like those of [`MovePlan`].
+struct ScopePlan<'a> {
+    view: &'a ClusterView,
+    planned: Restrained,
+    /// Whether any worker is outside the tolerance during a cooldown.
+    is_uneven: bool,
+    cooling_down: u64,
+    uneven: BTreeSet<Name>,
+    is_provisional: bool,
+}
+
+impl Pass<'_> {
+    /// Plans one scope, and notes in its ledger whether later passes can skip it.
+    fn plan<'a>(&self, Due { ledger, hot }: Due<'a>) -> ScopePlan<'a> {
+        let &Self { state, timeline, holds, now_ms, excluded, doubts_links } = self;
+        let cooling_down = ledger.rest(state, timeline, now_ms);
+        let uneven = match cooling_down {
+            0 => BTreeSet::new(),
+            _ => ledger.relieve(state, hot, timeline, now_ms),
+        };
+        let is_uneven = !uneven.is_empty();
+        let uneven = without_reported_loads(&ledger.view, uneven);
+
+        let in_flight = ledger.in_flight(state, now_ms);
+        let mut restraints = Restraints::new(excluded, &in_flight, now_ms);
+        restraints.doubts_links = doubts_links;
+        let policy = BalancePolicy::of(state.settings());
+        let planned = rebalance_under(&mut ledger.view, state, &policy, restraints, holds);
+
+        let is_provisional = cooling_down > 0
+            || !in_flight.is_empty()
+            || planned.is_waiting
+            || planned.has_closed_workers
+            || planned.changes_with_time
+            || excluded.iter().any(|name| ledger.view.worker(name).is_some());
+        let has_moves = planned.plan.moves().any(|one| one.from.is_some());
+        ledger.is_settled = !is_provisional && !has_moves && !planned.is_out_of_budget;
+        ScopePlan { view: &ledger.view, planned, is_uneven, cooling_down, uneven, is_provisional }
+    }
+}
+
+/// Removes the moves that the gate does not accept now from the first waves. Returns whether there were any.
+fn keep_accepted(scopes: &mut [ScopePlan<'_>], state: &State, now_ms: u64) -> bool {
+    let moving = scopes.iter().filter(|scope| !scope.planned.plan.waves.is_empty());
+    let views: Vec<&ClusterView> = moving.map(|scope| scope.view).collect();
+    if views.is_empty() {
+        return false;
+    }
+
+    let mut gate = Gate::of_views(&views, state, now_ms);
+    let mut must_wait = false;
+    for wave in scopes.iter_mut().filter_map(|scope| scope.planned.plan.waves.first_mut()) {
+        let count = wave.len();
+        wave.retain(|one| one.from.is_none() || gate.accepts(one));
+        must_wait |= wave.len() < count;
+    }
+    must_wait
 }
 
 /// Plans with the current settings, ignoring anything that pauses or delays the balancer.

@@ -16,7 +16,7 @@ use quorate_core::{
 };
 
 use super::{
-    Balancer, HoldReason, Ledger, MoveCause, MovePlan, is_unchanged,
+    Balancer, HoldReason, Ledgers, MoveCause, MovePlan, is_unchanged,
     moves::{self, plan_now},
     reason,
 };
@@ -26,7 +26,14 @@ const NOW: u64 = 100_000_000;
 
 /// What is planned on a state of which nothing is known yet.
 fn plan(state: &State, now_ms: u64) -> Result<MovePlan, HoldReason> {
-    moves::plan(&mut None, state, &Default::default(), now_ms, &Default::default(), false)
+    moves::plan(
+        &mut Ledgers::default(),
+        state,
+        &Default::default(),
+        now_ms,
+        &Default::default(),
+        false,
+    )
 }
 
 fn id(index: u32) -> PartitionId {
@@ -162,8 +169,14 @@ fn key_traffic_does_not_change_the_cooldown() {
         follower = follower.reset(&state);
     }
     let moves = |balancer: &Balancer, now_ms| {
-        let plan =
-            moves::plan(&mut None, &state, &balancer.timeline, now_ms, &Default::default(), false);
+        let plan = moves::plan(
+            &mut Ledgers::default(),
+            &state,
+            &balancer.timeline,
+            now_ms,
+            &Default::default(),
+            false,
+        );
         plan.unwrap().moves.len()
     };
     assert_eq!((moves(&follower, then - 1), moves(&follower, then)), (0, 1));

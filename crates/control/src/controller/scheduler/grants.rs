@@ -19,7 +19,7 @@ use quorate_core::{
 };
 use quorate_plan::{
     cluster::{Candidate, ClusterView, Wish},
-    internal::{Holds, grant_within, place_together},
+    internal::{Holds, Scope, grant_within, place_together},
 };
 
 use crate::controller::{
@@ -46,7 +46,7 @@ pub(super) struct Ledger {
     /// Number of partitions that each worker owns, including those being released.
     owned: BTreeMap<Name, u64>,
     /// Cached input for placement.
-    pub(super) view: Followed<ClusterView>,
+    pub(super) views: Followed<ClusterView>,
     /// The last attempt that granted nothing. `None` if a worker or partition has changed since.
     tried: Option<Tried>,
 }
@@ -76,7 +76,7 @@ impl Ledger {
             overdue: BTreeSet::new(),
             drained: BTreeSet::new(),
             owned: BTreeMap::new(),
-            view: Followed::default(),
+            views: Followed::of(state),
             tried: None,
         };
         for kind in [Kind::Worker, Kind::Partition] {
@@ -104,7 +104,7 @@ impl Ledger {
             changed.extend(key.as_partition().filter(|id| self.waiting.contains_key(id)));
         }
         self.follow_clearance(state, changed);
-        self.view.follow(state);
+        self.views.follow(state);
         self.seen = state.revision();
     }
 
@@ -162,17 +162,15 @@ impl Ledger {
             }
         }
         let (mut candidates, holds) = (self.candidates(state), Holds::of(state, now_ms));
-        let Some(view) = self.view.current(state) else { return Vec::new() };
+        let placed = self.place(state, &candidates, &holds);
         // Apply takes the first valid grant of a partition.
         let has_copies = state.records_of(Kind::Replicas).next().is_some();
         let rescued =
             self.waiting.keys().take_while(|_| has_copies).filter_map(|id| {
                 Some(Grant { owner: last_copy(state, id)?, partition: id.clone() })
             });
-        let mut grants: Vec<_> = rescued
-            .chain(grant_within(view, state, (&self.waiting, &candidates), &holds))
-            .chain(returns(state, self.waiting.keys()))
-            .collect();
+        let mut grants: Vec<_> =
+            rescued.chain(placed).chain(returns(state, self.waiting.keys())).collect();
         self.keep_networks_whole(state, &holds, &candidates, &mut grants);
         self.tried = None;
         if grants.is_empty() {
@@ -185,6 +183,30 @@ impl Ledger {
                 until_ms: holds.next_ms,
             });
         }
+        grants
+    }
+
+    /// Chooses workers for the waiting partitions, scope by scope. The grants are sorted by partition.
+    fn place(
+        &mut self,
+        state: &State,
+        candidates: &BTreeMap<Name, Candidate>,
+        holds: &Holds,
+    ) -> Vec<Grant> {
+        let scopes = self.views.scopes();
+        let mut waiting = BTreeMap::<Scope, BTreeMap<PartitionId, Wish>>::new();
+        for (id, wish) in &self.waiting {
+            let scope = scopes.of_network(&id.network);
+            if !scopes.lacks_workers(&scope) {
+                waiting.entry(scope).or_default().insert(id.clone(), wish.clone());
+            }
+        }
+
+        let mut grants = Vec::new();
+        for (scope, view) in self.views.current(state, &waiting.keys().cloned().collect()) {
+            grants.extend(grant_within(view, state, (&waiting[scope], candidates), holds));
+        }
+        grants.sort_by(|a, b| a.partition.cmp(&b.partition));
         grants
     }
 
@@ -339,7 +361,7 @@ impl Ledger {
     }
 }
 
-/// Ignores the caches `view` and `tried`.
+/// Ignores the caches `views` and `tried`.
 #[cfg(test)]
 impl PartialEq for Ledger {
     fn eq(&self, other: &Self) -> bool {

@@ -28,7 +28,7 @@
 //! **Every wait ends** at a deadline or in an alert. The durations are in `core::policy::timing`.
 //!
 //! A pass takes what is due from four pure parts: `grants`, the steps of `plan::cluster::operations`, `deadlines` and
-//! `standbys`. They share one view, which follows the history. A write that concerns no partition costs one read of its event,
+//! `standbys`. They share one view for each scope, which follows the history. A write that concerns no partition costs one read of its event,
 //! and operations and holds read only the partitions that are unowned, moving or in trouble (`core::policy::active`).
 //!
 //! Invariants: operations and gates derive from the state, so a new leader continues them. Only this loop admits, and only
@@ -44,7 +44,7 @@ mod tests;
 use std::time::Duration;
 
 use quorate_core::{
-    Command, Kind, PartitionStatus, Replicas, Revision, SessionId, Settings, State,
+    Command, Revision, SessionId, Settings, State,
     internal::{
         policy::{self, PolicyCommand, Purpose},
         replicas::ReplicaStep,
@@ -54,14 +54,11 @@ use quorate_core::{
 use quorate_plan::{
     Strategies,
     cluster::ClusterView,
-    internal::{Operation, Step, may_have_operations, operations, successors},
+    internal::{Operation, Step, operations_in, scopes_with_operations, successors},
 };
 
 use self::{grants::Ledger, standbys::Standbys};
-use super::{
-    changes,
-    runner::{Action, ActionCount, Batch, Controller, Now, Outcome, Pace, Plan},
-};
+use super::runner::{Action, ActionCount, Batch, Controller, Now, Outcome, Pace, Plan};
 use crate::activity::{ControllerName, HoldReason};
 
 /// Maximum number of partitions in one command.
@@ -101,15 +98,19 @@ impl Controller for Scheduler {
 
     fn follow(&mut self, state: &State, now: Now) -> bool {
         self.leads_since_ms.get_or_insert(now.elapsed_ms);
-        if self.has_changed(state) {
+        let ledger = self.ledger.get_or_insert_with(|| Ledger::of(state));
+        ledger.follow(state);
+        let has_grants = ledger.has_work();
+
+        let digest = policy::digest(state);
+        let before = self.seen.replace((state.revision(), digest));
+        let has_events = self.standbys.follow(state, ledger.views.scopes(), before.map(|it| it.0));
+        if has_events || before.is_some_and(|it| it.1 != digest) {
             self.operations_ms = Some(now.elapsed_ms);
             self.deadlines_ms.get_or_insert(now.elapsed_ms.next_multiple_of(TICK_MS));
             self.standbys.wake(now);
         }
-
-        let ledger = self.ledger.get_or_insert_with(|| Ledger::of(state));
-        ledger.follow(state);
-        ledger.has_work() || self.next_ms().is_some_and(|at_ms| at_ms <= now.elapsed_ms)
+        has_grants || self.next_ms().is_some_and(|at_ms| at_ms <= now.elapsed_ms)
     }
 
     fn check_sessions(&mut self, overdue: impl FnOnce(Vec<SessionId>) -> Vec<SessionId>) {
@@ -141,24 +142,27 @@ impl Controller for Scheduler {
         }
 
         if self.operations_ms.take_if(is_due).is_some()
-            && may_have_operations(state)
-            && let Some(view) = ledger.view.current(state)
+            && let scopes = scopes_with_operations(state, ledger.views.scopes())
+            && !scopes.is_empty()
         {
             if self.is_in_doubt {
                 let barrier = Command::Policy(PolicyCommand::Advance(Vec::new()));
                 acts.push(act(barrier, "an earlier command has timed out"));
             } else {
-                let operations = operations(view, state, now.unix_ms);
+                let views = ledger.views.current(state, &scopes).into_iter();
+                let mut views: Vec<&mut ClusterView> = views.map(|(_, view)| view).collect();
+                let readers: Vec<&ClusterView> = views.iter().map(|view| &**view).collect();
+                let operations = operations_in(&readers, state, now.unix_ms);
                 // A shard that kills its owners can split only before its next grant.
                 acts.splice(..0, splits(&operations, size));
-                acts.extend(moves(view, state, &operations, now, size));
+                acts.extend(moves(&mut views, state, &operations, now, size));
             }
             self.operations_ms = (!acts.is_empty()).then_some(now.elapsed_ms + PLAN_MS);
         }
 
         // Partitions without an owner come before standbys.
         if grants.is_empty() || self.standbys.is_overdue(now) {
-            acts.extend(self.standbys.plan(&mut ledger.view, state, now, size));
+            acts.extend(self.standbys.plan(&mut ledger.views, state, now, size));
         }
         Ok(acts)
     }
@@ -188,38 +192,6 @@ impl Controller for Scheduler {
 }
 
 impl Scheduler {
-    /// Reads the new events. Returns whether they may affect an operation, a deadline or a standby.
-    fn has_changed(&mut self, state: &State) -> bool {
-        let digest = policy::digest(state);
-        let before = self.seen.replace((state.revision(), digest));
-        let Some(changes) = before.and_then(|(seen, _)| changes::since(state, seen)) else {
-            self.standbys.forget_options();
-            return true;
-        };
-
-        let mut has_changed = before.is_some_and(|it| it.1 != digest);
-        for change in changes {
-            let key = change.key;
-            // A split waits for the grants of the new shards.
-            let partition = key.as_partition().or_else(|| change.holder().cloned());
-            let status = || key.id::<PartitionStatus>();
-            if let Some(id) = partition.or_else(status).or_else(|| key.id::<Replicas>()) {
-                self.standbys.ledger.note(id);
-            } else if changes::is_options(key) {
-                self.standbys.forget_options();
-            } else if matches!(
-                key.kind,
-                Kind::Worker | Kind::Edge | Kind::Link | Kind::Setting | Kind::Role | Kind::Account
-            ) {
-                self.standbys.ledger.forget();
-            } else {
-                continue;
-            }
-            has_changed = true;
-        }
-        has_changed
-    }
-
     fn next_ms(&self) -> Option<u64> {
         [self.operations_ms, self.deadlines_ms, self.standbys.next_ms()].into_iter().flatten().min()
     }
@@ -233,7 +205,7 @@ fn splits(operations: &[Operation], size: usize) -> Vec<Action> {
 }
 
 fn moves(
-    view: &mut ClusterView,
+    views: &mut [&mut ClusterView],
     state: &State,
     operations: &[Operation],
     now: Now,
@@ -245,7 +217,7 @@ fn moves(
     };
 
     let reason = "a planned move begins";
-    let admitted = successors(view, state, at(Step::Release), now.unix_ms);
+    let admitted = successors(views, state, at(Step::Release), now.unix_ms);
     let mut acts = batches(PolicyCommand::Admit, &admitted, size, reason);
 
     let reason = "a move is cancelled, since earlier ones have failed or its target has no room";

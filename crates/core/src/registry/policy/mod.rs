@@ -13,6 +13,7 @@ mod motion;
 mod partition;
 mod record;
 mod share;
+mod snapshot;
 mod state_loss;
 pub mod timing;
 
@@ -31,6 +32,7 @@ pub use self::{
     partition::PartitionFacts,
     record::PolicyRecord,
     share::{Share, Suspect, is_owed, plans_shares, serves_any, share_of, suspects},
+    snapshot::{PolicySnapshot, PolicySubject},
     state_loss::{Continuity, StateLoss, continuity},
 };
 use crate::{
@@ -219,9 +221,27 @@ pub fn of_partitions(state: &State) -> impl Iterator<Item = (PartitionId, &Parti
 /// Like [`of_partitions`], for the records that pass `test`. Skipping one is cheap, since its key is not parsed.
 pub fn of_partitions_where<'a>(
     state: &'a State,
+    test: impl FnMut(&'a PartitionFacts) -> bool,
+) -> impl Iterator<Item = (PartitionId, &'a PartitionFacts)> {
+    partitions_with_prefix(state, prefix("partition:"), test)
+}
+
+/// Like [`of_partitions_where`], for one set or network.
+pub fn of_partitions_in<'a>(
+    state: &'a State,
+    network: &Name,
+    test: impl FnMut(&'a PartitionFacts) -> bool,
+) -> impl Iterator<Item = (PartitionId, &'a PartitionFacts)> {
+    let prefix = Key { kind: Kind::Policy, bytes: format!("partition:{network}/").into() };
+    partitions_with_prefix(state, prefix, test)
+}
+
+fn partitions_with_prefix<'a>(
+    state: &'a State,
+    prefix: Key,
     mut test: impl FnMut(&'a PartitionFacts) -> bool,
 ) -> impl Iterator<Item = (PartitionId, &'a PartitionFacts)> {
-    state.policies.with_prefix(prefix("partition:")).filter_map(move |(key, record)| {
+    state.policies.with_prefix(prefix).filter_map(move |(key, record)| {
         let record = PolicyRecord::of(record).map(PartitionId::facts).filter(|it| test(it))?;
         let PolicyId::Partition(id) = key.id::<PolicyRecord>()? else { return None };
         Some((id, record))
@@ -232,6 +252,16 @@ pub fn of_partitions_where<'a>(
 /// owner or a standby. It reads no others.
 pub fn active(state: &State) -> impl Iterator<Item = (&PartitionId, &PartitionFacts)> {
     state.active_policies.iter().map(|(id, record)| (id, &record.partition))
+}
+
+/// Like [`active`], for one set or network.
+pub fn active_in<'a>(
+    state: &'a State,
+    network: &'a Name,
+) -> impl Iterator<Item = (&'a PartitionId, &'a PartitionFacts)> {
+    let from_first = state.active_policies.range(PartitionId::new(network.clone(), 0)..);
+    let own = from_first.take_while(move |(id, _)| id.network == *network);
+    own.map(|(id, record)| (id, &record.partition))
 }
 
 /// Returns the records of all subjects.

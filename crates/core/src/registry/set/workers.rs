@@ -225,8 +225,17 @@ pub fn set_of(worker: &Worker) -> Option<Name> {
 }
 
 /// Returns all sets for which a worker has a label. Only a program that registers by itself can have several.
-pub(crate) fn sets_of(worker: &Worker) -> impl Iterator<Item = Name> {
+pub fn sets_of(worker: &Worker) -> impl Iterator<Item = Name> {
     worker.labels.keys().filter_map(|label| Name::new(label.strip_prefix(LABEL_PREFIX)?).ok())
+}
+
+/// Returns whether a worker has registered for one set and for nothing else, as [`ShardSet::registration`] does.
+#[must_use]
+pub fn is_dedicated(worker: &Worker) -> bool {
+    let with = |prefix: &'static str| {
+        worker.labels.keys().filter_map(move |label| label.strip_prefix(prefix))
+    };
+    with(LABEL_PREFIX).count() == 1 && with(COMPONENT_LABEL).eq([former::COMPONENT])
 }
 
 /// Returns the record to store for a registration. Unless the worker's set is still a network, its capacity counts shards.

@@ -60,7 +60,8 @@ impl<'a> PlacementQuery<'a> {
         only: Option<Name>,
     ) -> Result<Explanation, Status> {
         self.ask(move |state, visible| {
-            let cluster = cluster(state)?;
+            let cluster =
+                ClusterView::around(state, &id.network).map_err(|error| contradiction(&error))?;
             let mut explained = explain(&cluster, &BalancePolicy::of(state.settings()), &id)
                 .ok_or_else(|| missing("partition", &why_absent(state, &id)))?;
             explained.leaving = releasing_owner(state, &id);

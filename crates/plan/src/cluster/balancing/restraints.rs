@@ -55,17 +55,28 @@ pub fn rebalance_within(
     policy: &BalancePolicy,
     restraints: Restraints<'_>,
 ) -> Restrained {
-    let holds = Holds::of(state, restraints.now_ms);
+    rebalance_under(view, state, policy, restraints, &Holds::of(state, restraints.now_ms))
+}
+
+/// Like [`rebalance_within`], with holds that the caller has computed.
+#[must_use]
+pub fn rebalance_under(
+    view: &mut ClusterView,
+    state: &State,
+    policy: &BalancePolicy,
+    restraints: Restraints<'_>,
+    holds: &Holds,
+) -> Restrained {
     // Most plans move nothing. The ties of a large set's other partitions only decide which moves are best.
     let has_sets = !view.of_sets.is_empty();
     if has_sets {
-        view.tie_movers(state, &holds);
+        view.tie_movers(state, holds);
     } else {
-        view.tie(state, &holds);
+        view.tie(state, holds);
     }
     let (mut plan, mut is_out_of_budget) = restrained_plan(view, policy, restraints);
     if has_sets && plan.moves().any(|planned| planned.from.is_some()) {
-        view.tie(state, &holds);
+        view.tie(state, holds);
         (plan, is_out_of_budget) = restrained_plan(view, policy, restraints);
     }
 

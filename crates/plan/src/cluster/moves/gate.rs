@@ -31,7 +31,7 @@ use quorate_core::{
 use crate::cluster::{
     holds::first_loaders,
     placement::{splits, usage::Usage},
-    view::{ClusterView, fleets::Fleets},
+    view::{ClusterView, fleets::Fleets, scopes::ViewIndex},
 };
 
 const WINDOW_PERCENT_MIN: u64 = 5;
@@ -39,15 +39,18 @@ const WINDOW_PERCENT_MAX: u64 = 25;
 /// One round of successes opens the window fully.
 const PLACES_PER_SUCCESS: u64 = 4;
 
+/// The position of a view among those of a gate, and a fleet in that view.
+type Fleet = (usize, usize);
+
 /// The gates of all fleets at one time. It derives from the state, so a new leader decides the same.
 #[derive(Debug)]
 pub struct Gate<'a> {
-    view: &'a ClusterView,
+    views: Vec<(&'a ClusterView, Fleets<'a>)>,
+    index: ViewIndex,
     state: &'a State,
     now_ms: u64,
-    fleets: Fleets<'a>,
     /// By fleet, and by the purpose of the operations that ask.
-    windows: BTreeMap<(usize, Purpose), Window>,
+    windows: BTreeMap<(Fleet, Purpose), Window>,
     /// The workers whose first loads hang, or that have failed and are not due for a retry.
     failing: BTreeSet<Name>,
     /// The workers that have failed, and are due for a retry.
@@ -55,7 +58,7 @@ pub struct Gate<'a> {
     /// The networks with a handoff in progress that has not failed.
     moving: BTreeSet<Name>,
     /// The fleets with a resize that can proceed. Balancing waits for it.
-    resizing: BTreeSet<usize>,
+    resizing: BTreeSet<Fleet>,
     /// The shards that are ready to split.
     pub(crate) splits: Vec<PartitionId>,
     pub(crate) motion: Motion,
@@ -104,19 +107,26 @@ struct Places {
 }
 
 impl<'a> Gate<'a> {
-    /// Reads the handoffs. `view` must be that of the whole `state`.
+    /// Reads the handoffs of the partitions in a view of `state`.
     #[must_use]
     pub fn of(view: &'a ClusterView, state: &'a State, now_ms: u64) -> Self {
+        Self::of_views(&[view], state, now_ms)
+    }
+
+    /// Like `of`, for the views of several scopes. Their moves then share one account of the room, as on a host with named units.
+    #[must_use]
+    pub fn of_views(views: &[&'a ClusterView], state: &'a State, now_ms: u64) -> Self {
         let now_ms = now_ms.max(state.time_ms());
         let (paused, due): (Vec<_>, Vec<_>) =
             suspects(state, now_ms).into_iter().partition(|it| now_ms < it.paused_until_ms);
         let hung = first_loaders(state).into_iter().filter(|(_, at_ms)| *at_ms <= now_ms);
         let hung = hung.map(|(name, _)| name.clone());
+        let fleets = |view: &'a ClusterView| Fleets::new(&view.workers, view.requirements.keys());
         let mut gate = Self {
-            view,
+            views: views.iter().map(|&view| (view, fleets(view))).collect(),
+            index: ViewIndex::of(views.iter().copied()),
             state,
             now_ms,
-            fleets: Fleets::new(&view.workers, view.requirements.keys()),
             windows: BTreeMap::new(),
             failing: paused.into_iter().map(|suspect| suspect.worker).chain(hung).collect(),
             on_trial: due.into_iter().map(|suspect| suspect.worker).collect(),
@@ -126,13 +136,7 @@ impl<'a> Gate<'a> {
             motion: Motion::of(state),
             room: None,
         };
-        for (labels, members) in &view.requirements {
-            let Some(fleet) = gate.fleets.of_partition(labels) else { continue };
-            let running = members.len() - view.sums.waiting.get(labels).map_or(0, BTreeSet::len);
-            for purpose in [Purpose::Drain, Purpose::Split, Purpose::Move] {
-                gate.windows.entry((fleet, purpose)).or_default().partitions += running as u64;
-            }
-        }
+        gate.count_partitions();
         gate.count_handoffs();
         gate.count_resizes();
         gate
@@ -168,6 +172,11 @@ impl<'a> Gate<'a> {
         let closed =
             self.windows.iter().filter(|(key, it)| key.1 == Purpose::Move && it.is_closed());
         closed.map(|(_, it)| it.failed.partitions.iter().map(|(_, id)| id).collect())
+    }
+
+    /// Returns whether a partition is in the scope of one of the views.
+    pub(crate) fn covers(&self, id: &PartitionId) -> bool {
+        self.index.position(&id.network).is_some()
     }
 
     pub(crate) fn room(&mut self) -> &mut Room<'a> {
@@ -222,15 +231,29 @@ impl<'a> Gate<'a> {
         Ok(())
     }
 
+    fn count_partitions(&mut self) {
+        for (at, (view, fleets)) in self.views.iter().enumerate() {
+            for (labels, members) in &view.requirements {
+                let Some(fleet) = fleets.of_partition(labels) else { continue };
+                let waiting = view.sums.waiting.get(labels).map_or(0, BTreeSet::len);
+                for purpose in [Purpose::Drain, Purpose::Split, Purpose::Move] {
+                    let window = self.windows.entry(((at, fleet), purpose)).or_default();
+                    window.partitions += (members.len() - waiting) as u64;
+                }
+            }
+        }
+    }
+
     fn count_handoffs(&mut self) {
-        let view = self.view;
-        let mut usage = None;
+        let mut usages = BTreeMap::new();
         for (id, facts) in active(self.state) {
             let Some(handoff) = &facts.handoff else { continue };
+            let Some(at) = self.index.position(&id.network) else { continue };
+            let view = self.views[at].0;
             let Some(number) = view.partition(id) else { continue };
             // A forced drain also empties a worker whose partitions fit nowhere else: the operator has asked for that.
             if handoff.purpose == Purpose::Drain && view.worker_of[number as usize].is_none() {
-                let usage = usage.get_or_insert_with(|| Usage::without_traffic(view));
+                let usage = usages.entry(at).or_insert_with(|| Usage::without_traffic(view));
                 if view.worker_numbers().all(|it| usage.rule(number, it).is_some()) {
                     continue;
                 }
@@ -242,7 +265,10 @@ impl<'a> Gate<'a> {
 
     fn count_resizes(&mut self) {
         let state = self.state;
-        for set in splits::resizing_sets(self.view, state) {
+        let views = self.views.iter().map(|(view, _)| *view);
+        let sets: Vec<&'a Name> =
+            views.flat_map(|view| splits::resizing_sets(view, state)).collect();
+        for set in sets {
             let ready = splits::ready(state, set, self.now_ms);
             self.resizing.extend(ready.first().and_then(|id| self.fleet(id)));
             self.splits.extend(ready);
@@ -285,8 +311,11 @@ impl<'a> Gate<'a> {
     }
 
     /// `None` if no worker accepts the partition. Then there is nothing to wait for.
-    fn fleet(&self, id: &PartitionId) -> Option<usize> {
-        self.fleets.of_partition(&self.view.partitions[self.view.partition(id)? as usize].requires)
+    fn fleet(&self, id: &PartitionId) -> Option<Fleet> {
+        let at = self.index.position(&id.network)?;
+        let (view, fleets) = &self.views[at];
+        let requires = &view.partitions[view.partition(id)? as usize].requires;
+        Some((at, fleets.of_partition(requires)?))
     }
 
     fn window(&self, id: &PartitionId, purpose: Purpose) -> Option<&Window> {

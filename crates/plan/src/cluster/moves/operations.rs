@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
-    Kind, Partition, PartitionId, PartitionState, State, WorkerState,
+    Kind, Partition, PartitionId, PartitionState, Replicas, State, WorkerState,
     internal::{
         needs::{has_new_needs, is_outdated},
         policy::{
@@ -13,7 +13,7 @@ use quorate_core::{
             ownership_options,
         },
         room::{Room, is_protected},
-        unsettled,
+        shard_set, unsettled, unsettled_in,
     },
 };
 
@@ -21,7 +21,10 @@ use super::{
     gate::{Blocked, Gate},
     new_needs::Supply,
 };
-use crate::cluster::view::ClusterView;
+use crate::cluster::view::{
+    ClusterView,
+    scopes::{Scope, Scopes},
+};
 
 /// A partition's way to its next owner.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,16 +70,44 @@ pub enum Step {
 /// Returns false if there is no operation. It needs no view.
 #[must_use]
 pub fn may_have_operations(state: &State) -> bool {
-    let may_resize = state.records_of(Kind::Replicas).next().is_some()
-        && unsettled::<Partition>(state).next().is_some();
-    may_resize || active(state).any(|(_, it)| is_in_operation(it))
+    may_resize(state) || active(state).any(|(_, it)| is_in_operation(it))
 }
 
-/// Returns all operations, the most urgent and then the oldest first. `view` must be that of the whole `state`.
+/// Returns the scopes that may have an operation.
+#[must_use]
+pub fn scopes_with_operations(state: &State, scopes: &Scopes) -> BTreeSet<Scope> {
+    let mut found = BTreeSet::new();
+    for (id, _) in active(state).filter(|(_, facts)| is_in_operation(facts)) {
+        found.insert(scopes.of_network(&id.network));
+    }
+    if may_resize(state) {
+        for name in shard_set::names(state) {
+            if unsettled_in(state, &name).next().is_some()
+                && state.all_in::<Replicas>(&name).next().is_some()
+            {
+                found.insert(scopes.of_network(&name));
+            }
+        }
+    }
+    found
+}
+
+fn may_resize(state: &State) -> bool {
+    state.records_of(Kind::Replicas).next().is_some()
+        && unsettled::<Partition>(state).next().is_some()
+}
+
+/// Returns the operations of the partitions in a view of `state`, the most urgent and then the oldest first.
 #[must_use]
 pub fn operations(view: &ClusterView, state: &State, now_ms: u64) -> Vec<Operation> {
+    operations_in(&[view], state, now_ms)
+}
+
+/// Like [`operations`], for the views of several scopes. No two of the operations count on the same room, or share of a pool.
+#[must_use]
+pub fn operations_in(views: &[&ClusterView], state: &State, now_ms: u64) -> Vec<Operation> {
     let now_ms = now_ms.max(state.time_ms());
-    let mut gate = Gate::of(view, state, now_ms);
+    let mut gate = Gate::of_views(views, state, now_ms);
     let splits = std::mem::take(&mut gate.splits);
     let splitting: BTreeSet<&PartitionId> = splits.iter().collect();
     let mut options = BTreeMap::new();
@@ -85,9 +116,10 @@ pub fn operations(view: &ClusterView, state: &State, now_ms: u64) -> Vec<Operati
     let mut all = Vec::new();
 
     for (id, facts) in active(state).filter(|(_, it)| is_in_operation(it)) {
-        let Some(partition) = state.partition(id).filter(|_| !splitting.contains(id)) else {
+        if splitting.contains(id) || !gate.covers(id) {
             continue;
-        };
+        }
+        let Some(partition) = state.partition(id) else { continue };
         let Some(mut operation) = of_partition(state, id, partition, facts) else { continue };
         let options = || {
             let known = options.entry(id.network.clone());

@@ -2,6 +2,8 @@
 //!
 //! Each use breaks ties in its own way, by spread and then by load.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use quorate_core::{
     Name, PartitionId, PartitionState, State, WorkerState,
     internal::{policy::needs_room, replicas::promotable, room::Room, started_unsettled},
@@ -10,7 +12,10 @@ use quorate_core::{
 
 use super::{links::Cuts, usage::Usage};
 use crate::cluster::{
-    balancing::rebalance::Draft, holds::Holds, policy::BalancePolicy, view::ClusterView,
+    balancing::rebalance::Draft,
+    holds::Holds,
+    policy::BalancePolicy,
+    view::{ClusterView, scopes::ViewIndex},
 };
 
 /// How well a worker suits a partition. Lower is better.
@@ -56,9 +61,10 @@ impl Usage<'_> {
 /// would be planned again.
 ///
 /// A partition that [`needs_room`] gets the best worker that has it, and is left out if the others have taken it all.
+/// `views` are those of the partitions' scopes.
 #[must_use]
 pub fn successors(
-    view: &mut ClusterView,
+    views: &mut [&mut ClusterView],
     state: &State,
     partitions: Vec<PartitionId>,
     now_ms: u64,
@@ -79,10 +85,19 @@ pub fn successors(
         return partitions.into_iter().map(|id| (id, None)).collect();
     }
 
-    view.tie(state, &Holds::of(state, now_ms));
-    let view = &*view;
-    let mut draft = Draft::new(view, BalancePolicy::of(state.settings()));
-    count_begun_moves(&mut draft, state);
+    let index = ViewIndex::of(views.iter().map(|view| &**view));
+    let holds = Holds::of(state, now_ms);
+    let with_choice = partitions.iter().filter(|id| choices(id).is_some() || needs_room(id));
+    let needed: BTreeSet<usize> =
+        with_choice.filter_map(|id| index.position(&id.network)).collect();
+    for &at in &needed {
+        views[at].tie(state, &holds);
+    }
+    let policy = BalancePolicy::of(state.settings());
+    let mut drafts: BTreeMap<usize, Draft<'_>> =
+        needed.into_iter().map(|at| (at, Draft::new(&*views[at], policy))).collect();
+    count_begun_moves(&mut drafts, &index, state);
+
     let mut room = Room::of(state).with_untargeted();
     // The others leave in any case, so they take their room first.
     for id in partitions.iter().filter(|id| !needs_room(id)) {
@@ -93,9 +108,11 @@ pub fn successors(
     }
 
     let mut choose = |id: &PartitionId| {
+        let draft = drafts.get_mut(&index.position(&id.network)?)?;
+        let view = draft.usage.view;
         let partition = view.partition(id)?;
         let names = if needs_room(id) {
-            drain_candidates(&mut draft, &mut room, state, id)
+            drain_candidates(draft, &mut room, state, id)
         } else {
             choices(id)?.into_iter().cloned().collect()
         };
@@ -115,12 +132,14 @@ pub fn successors(
 }
 
 /// Counts each partition that is on its way at its target, so that the next ones spread evenly.
-fn count_begun_moves(draft: &mut Draft<'_>, state: &State) {
-    let view = draft.usage.view;
+fn count_begun_moves(drafts: &mut BTreeMap<usize, Draft<'_>>, index: &ViewIndex, state: &State) {
     for (key, _, partition) in started_unsettled(state) {
         if partition.state != PartitionState::Assigned
-            && let Some(target) = partition.target.as_ref().and_then(|name| view.worker(name))
-            && let Some(number) = key.as_partition().and_then(|id| view.partition(&id))
+            && let Some(target) = &partition.target
+            && let Some(id) = key.as_partition()
+            && let Some(draft) = index.position(&id.network).and_then(|at| drafts.get_mut(&at))
+            && let Some(target) = draft.usage.view.worker(target)
+            && let Some(number) = draft.usage.view.partition(&id)
             && draft.usage.of(number) != Some(target)
         {
             draft.shift(number, target, MoveReason::Place);

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_core::{
     Name, PartitionId, Replicas, State,
     internal::{
-        policy::{active, alone},
+        policy::{active_in, alone},
         replicas,
     },
 };
@@ -24,7 +24,7 @@ use crate::cluster::{
 /// A full plan is due once one in this many partitions has changed.
 const PARTITIONS_PER_CHANGE: usize = 100;
 
-/// The leader's memory between plans of standbys.
+/// The leader's memory between plans of standbys, for one view.
 #[derive(Debug, Default)]
 pub struct StandbyLedger {
     pub(super) lag: Lag,
@@ -95,10 +95,13 @@ impl StandbyLedger {
             && (self.changes + 1) * PARTITIONS_PER_CHANGE < view.of_sets.len()
             && ids.iter().all(|id| view.sums.by_set.contains_key(&id.network));
 
+        let networks = view.network_names();
         if is_partial {
-            ids.extend(active(state).map(|(id, _)| id.clone()));
+            let active = networks.iter().flat_map(|name| active_in(state, name));
+            ids.extend(active.map(|(id, _)| id.clone()));
         } else {
-            ids = state.all::<Replicas>().map(|(id, _)| id).collect();
+            let records = networks.iter().flat_map(|name| state.all_in::<Replicas>(name));
+            ids = records.map(|(id, _)| id).collect();
             let loads = vec![(0, Totals::new()); view.workers.len()];
             self.counts = Counts { loads, pairs: BTreeMap::new() };
             self.counted.clear();

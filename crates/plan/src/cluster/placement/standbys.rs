@@ -52,17 +52,17 @@ pub fn place_standbys(
     state: &State,
     networks: &BTreeMap<Name, OwnershipOptions>,
     ledger: &mut StandbyLedger,
+    holds: &Holds,
     now_ms: u64,
 ) -> StandbyPlan {
-    let holds = Holds::of(state, now_ms);
-    let (ids, read): (Vec<PartitionId>, _) = match ledger.follow(view, state, &holds, now_ms) {
+    let (ids, read): (Vec<PartitionId>, _) = match ledger.follow(view, state, holds, now_ms) {
         Some(ids) => {
-            view.tie_only(state, &holds, &ids);
+            view.tie_only(state, holds, &ids);
             let read = ids.len();
             (ids.into_iter().collect(), read)
         }
         None => {
-            view.tie(state, &holds);
+            view.tie(state, holds);
             let all = networks.keys().flat_map(|network| state.all_in::<Partition>(network));
             (all.map(|(id, _)| id).collect(), view.partitions.len())
         }
@@ -72,7 +72,7 @@ pub fn place_standbys(
     holds.next_ms.into_iter().for_each(|at_ms| placer.expect(at_ms));
     for id in ids {
         if let Some(options) = networks.get(&id.network)
-            && let Some(subject) = placer.subject(&id, options, &holds)
+            && let Some(subject) = placer.subject(&id, options, holds)
         {
             let steps = placer.plan.steps.len();
             placer.place(&subject);

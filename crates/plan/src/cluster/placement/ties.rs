@@ -8,8 +8,8 @@ use quorate_core::{
     internal::{
         policy::{
             FAILED_SESSIONS_MAX, PROBATION_CRASHES, PartitionFacts, Purpose, SUSPECT_CRASHES,
-            Standing, active, alone, is_served, lifetime, of_partition, of_partitions,
-            of_partitions_where, ownership_options, serves_any,
+            Standing, active_in, alone, is_served, lifetime, of_partition, of_partitions_in,
+            ownership_options, serves_any,
         },
         replicas, status,
     },
@@ -126,13 +126,17 @@ impl Ties {
 impl ClusterView {
     /// Replaces what the view knows of the policies.
     pub(crate) fn tie(&mut self, state: &State, holds: &Holds) {
-        self.tie_records(state, holds, of_partitions(state));
-        self.tie_replicas(state, state.all());
+        let networks = self.network_names();
+        let facts = networks.iter().flat_map(|name| of_partitions_in(state, name, |_| true));
+        self.tie_records(state, holds, facts);
+        self.tie_replicas(state, networks.iter().flat_map(|name| state.all_in::<Replicas>(name)));
     }
 
     /// Like `tie`, but only for what affects grants: the unowned partitions, and the suspects that they avoid.
     pub(crate) fn tie_unowned(&mut self, state: &State, holds: &Holds) {
-        let suspects = active(state).filter(|(_, it)| it.crashes >= SUSPECT_CRASHES);
+        let networks = self.network_names();
+        let active = networks.iter().flat_map(|name| active_in(state, name));
+        let suspects = active.filter(|(_, it)| it.crashes >= SUSPECT_CRASHES);
         let ids = self.unplaced_ids().chain(suspects.map(|(id, _)| id.clone())).collect();
         self.tie_only(state, holds, &ids);
     }
@@ -141,10 +145,13 @@ impl ClusterView {
     pub(crate) fn tie_movers(&mut self, state: &State, holds: &Holds) {
         let is_active =
             |name: &Name| self.worker(name).is_some_and(|worker| self.is_active(worker));
-        let claimed = of_partitions_where(state, |facts| {
+        let is_claimed = |facts: &PartitionFacts| {
             facts.pinned.is_some() || facts.former.iter().any(|former| is_active(&former.worker))
-        });
-        let troubled = active(state).map(|(id, _)| id.clone());
+        };
+        let networks = self.network_names();
+        let claimed = networks.iter().flat_map(|name| of_partitions_in(state, name, is_claimed));
+        let active = networks.iter().flat_map(|name| active_in(state, name));
+        let troubled = active.map(|(id, _)| id.clone());
         let ids = self.unplaced_ids().chain(troubled).chain(claimed.map(|(id, _)| id)).collect();
         self.tie_only(state, holds, &ids);
     }
@@ -212,8 +219,6 @@ impl ClusterView {
         }
         ties.caps =
             holds.caps.iter().filter_map(|(name, cap)| Some((self.worker(name)?, *cap))).collect();
-        ties.reserved =
-            alone(state).filter_map(|(name, id)| Some((self.worker(name)?, id.clone()))).collect();
         ties.returners = holds.returners.iter().filter_map(|it| self.worker(it)).collect();
         ties.closed = holds.closed.iter().filter_map(|it| self.worker(it)).collect();
         ties.failing = holds.failing.iter().filter_map(|it| self.worker(it)).collect();
@@ -227,6 +232,13 @@ impl ClusterView {
             }
         }
         self.ties = ties;
+        self.tie_reserved(state);
+    }
+
+    /// Reads only which workers are reserved for one partition. That is all that fair shares need of the policies.
+    pub fn tie_reserved(&mut self, state: &State) {
+        self.ties.reserved =
+            alone(state).filter_map(|(name, id)| Some((self.worker(name)?, id.clone()))).collect();
     }
 
     fn tie_of(

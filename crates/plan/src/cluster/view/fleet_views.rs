@@ -12,8 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_core::{Key, Load, LoadId, Name, State, Throughput};
 
 use super::{
-    ClusterError, ClusterView, CountedAt, PartitionSpec, WorkerSpec, adjacency::Adjacency,
-    fleets::Fleets, follow::Extent, number, observed::Observed, sums::Sums,
+    ClusterError, ClusterView, PartitionSpec, WorkerSpec, adjacency::Adjacency, fleets::Fleets,
+    follow::Extent, number, observed::Observed, scopes::Selection, sums::Sums,
 };
 use crate::cluster::{
     balancing::join::{self, Joiners, SharePlan},
@@ -57,16 +57,33 @@ impl FleetViews {
     /// # Errors
     /// Never fails for a state whose invariants hold.
     pub fn of(state: &State) -> Result<Self, ClusterError> {
-        Ok(Self {
-            cluster: ClusterView::counted_at(state, CountedAt::Target)?,
-            fleets: BTreeMap::new(),
-        })
+        Self::of_selection(state, Selection::default())
     }
 
-    /// Returns the view of the whole cluster.
+    /// Reads a part of the cluster.
+    ///
+    /// # Errors
+    /// Never fails for a state whose invariants hold.
+    pub fn of_selection(state: &State, selection: Selection) -> Result<Self, ClusterError> {
+        Ok(Self { cluster: ClusterView::of_selection(state, selection)?, fleets: BTreeMap::new() })
+    }
+
+    /// Returns the view of all fleets.
     #[must_use]
     pub fn cluster(&self) -> &ClusterView {
         &self.cluster
+    }
+
+    /// Like [`ClusterView::follow_selection`].
+    #[must_use]
+    pub fn follow_selection(
+        &mut self,
+        state: &State,
+        selection: Selection,
+        changed: &[&Key],
+    ) -> bool {
+        self.cluster.selection = selection;
+        self.follow(state, changed)
     }
 
     /// Like [`ClusterView::follow`].
@@ -96,9 +113,15 @@ impl FleetViews {
     /// Plans the moves that can start now. `state` must be the one that was last followed.
     #[must_use]
     pub fn share_with(&mut self, state: &State, joiners: &Joiners) -> SharePlan {
-        let (cluster, holds) = (&self.cluster, Holds::of(state, joiners.now_ms));
+        self.share_under(state, joiners, &Holds::of(state, joiners.now_ms))
+    }
+
+    /// Like `share_with`, with holds that the caller has computed.
+    #[must_use]
+    pub fn share_under(&mut self, state: &State, joiners: &Joiners, holds: &Holds) -> SharePlan {
+        let cluster = &self.cluster;
         let mut all = SharePlan::default();
-        for (membership, workers) in due_fleets(cluster, joiners, &holds) {
+        for (membership, workers) in due_fleets(cluster, joiners, holds) {
             self.fleets.retain(|it, _| {
                 *it == membership || it.requirements.is_disjoint(&membership.requirements)
             });
@@ -111,7 +134,7 @@ impl FleetViews {
             counted.limit_workers(&workers, weighed);
             for part in [weighed, counted].into_iter().filter(|it| !it.members.is_empty()) {
                 part.normalize_loads(cluster);
-                part.view.tie(state, &holds);
+                part.view.tie(state, holds);
                 let plan = part.plan(BalancePolicy::of(state.settings()), joiners);
                 all.moves.extend(plan.moves);
                 all.unsettled.extend(plan.unsettled);

@@ -5,6 +5,7 @@
 //! | a partition's location, load or throughput | its connections |
 //! | a worker | its partitions, and a pass over the workers; if it comes or goes, one integer per partition |
 //! | a partition that a set gains or loses, or whose needs change | constant; a pass over the workers if no other has its labels; a rebuild for the set's first and last, or a new resource |
+//! | a setting | a pass over the workers |
 //! | a network, or the record of a set | its records, and indexing all partitions again |
 //!
 //! A worker forces a rebuild only if it changes what partitions require, such as the first that declares components.
@@ -30,6 +31,7 @@ use super::{
     adjacency::{Adjacency, bounded},
     from_state::{self, Implied, Reader, observed, rate, record, worker_spec},
     number,
+    scopes::Selection,
 };
 use crate::cluster::{holds::Holds, placement::ties::Ties};
 
@@ -58,8 +60,8 @@ impl Extent {
 }
 
 impl ClusterView {
-    /// Applies the `changed` keys of the state that this view was built from: workers, sets, networks, partitions, loads and
-    /// throughput. Returns false if anything else that matters changed; the view must then be rebuilt.
+    /// Applies the `changed` keys of the state that this view was built from: workers, sets, networks, partitions, loads,
+    /// throughput and settings. Returns false if anything else that matters changed; the view must then be rebuilt.
     #[must_use]
     pub fn follow<'a>(
         &mut self,
@@ -74,6 +76,19 @@ impl ClusterView {
         true
     }
 
+    /// Like `follow`, for the view of a scope, which now has this `selection`. The keys must be of that scope, or of workers that
+    /// have left it. It does not read the ownership policies.
+    #[must_use]
+    pub fn follow_selection(
+        &mut self,
+        state: &State,
+        selection: Selection,
+        changed: &[&Key],
+    ) -> bool {
+        self.selection = selection;
+        self.update(state, changed).is_some()
+    }
+
     /// Like `follow`, but drops the ties if their numbers become invalid. `None` means that the view must be rebuilt.
     pub(crate) fn update(&mut self, state: &State, changed: &[&Key]) -> Option<Extent> {
         let (mut workers, mut networks) = (BTreeSet::new(), BTreeSet::new());
@@ -83,6 +98,7 @@ impl ClusterView {
                 Kind::Network => networks.extend(key.id::<Network>()),
                 Kind::Set => networks.extend(key.id::<Set>()),
                 Kind::Connection => networks.extend(key.as_connection().map(|id| id.network)),
+                Kind::Setting if self.implied.is_some() => self.read_settings(state),
                 // Roles and accounts determine which networks a worker may run.
                 Kind::Setting | Kind::Role | Kind::Account => return None,
                 _ => {}
@@ -187,11 +203,14 @@ impl ClusterView {
         if !networks.is_empty() {
             return self.follow_networks(state, networks).map(|()| Extent::All);
         }
-        let implied = self.implied.as_ref().filter(|it| it.as_ref() == &Implied::of(state))?;
+        let current = Implied::within(state, &self.selection);
+        let implied = self.implied.as_deref().filter(|known| **known == current)?;
         let read = |name: Name| {
             let found = record::<Worker>(state, &Key::worker(&name));
-            let live = found.filter(|(_, worker, _)| worker.session.is_some());
-            (name, live.map(|found| worker_spec(state, implied, found)))
+            let found = found.filter(|(_, worker, _)| {
+                worker.session.is_some() && self.selection.contains_worker(worker)
+            });
+            (name, found.map(|found| worker_spec(state, implied, found)))
         };
         self.change_workers(workers.into_iter().map(read).collect());
         Some(Extent::Workers)
@@ -200,7 +219,7 @@ impl ClusterView {
     /// Rereads all workers, the `changed` sets and networks, and those whose implied requirements have changed.
     fn follow_networks(&mut self, state: &State, changed: &BTreeSet<Name>) -> Option<()> {
         let before = self.implied.take()?;
-        let implied = Implied::of(state);
+        let implied = Implied::within(state, &self.selection);
         let mut old: BTreeMap<Name, (Vec<u32>, Vec<PartitionSpec>)> =
             changed.iter().map(|name| (name.clone(), Default::default())).collect();
         for (at, spec) in (0..).zip(mem::take(&mut self.partitions)) {
@@ -228,11 +247,12 @@ impl ClusterView {
             partitions.append(&mut specs);
         }
 
-        let workers = from_state::workers(state, &implied);
+        let workers = from_state::workers_within(state, &implied, &self.selection);
         let mut view = Self::index(workers, partitions, of_sets, adjacency, &self.topology.labels);
         view.counted = self.counted;
         view.implied = Some(Arc::new(implied));
-        view.networks = from_state::network_versions(state, self.counted);
+        view.networks = from_state::network_versions(state, self.counted, &self.selection);
+        view.selection = mem::take(&mut self.selection);
         view.settings = mem::take(&mut self.settings);
         *self = view;
         Some(())

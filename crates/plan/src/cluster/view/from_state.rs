@@ -14,7 +14,7 @@ use quorate_core::{
         Shard,
         needs::Clearance,
         policy::{NETWORK_VALUE, names_networks, network_label, serves},
-        shard_set::{self, SHARDS, former},
+        shard_set::{SHARDS, former},
     },
     registry::{
         component::{
@@ -27,6 +27,7 @@ use quorate_core::{
 use super::{
     ClusterError, ClusterView, CountedAt, Labels, PartitionSpec, Traffic, Wish, WorkerSpec,
     label_index::{ANY_COMPONENT, DECLARED, is_of_component},
+    scopes::{Scopes, Selection},
 };
 use crate::cluster::holds::Holds;
 
@@ -65,12 +66,31 @@ impl ClusterView {
     /// # Errors
     /// Never fails for a state whose invariants hold.
     pub fn of(state: &State) -> Result<Self, ClusterError> {
-        let mut view = Self::counted_at(state, CountedAt::Target)?;
-        let key = Key::setting(&Name::new(PARTITIONS_MAX).expect("the constant is a valid name"));
-        let modified = state.get(&key).map_or(Revision(0), |record| record.modified);
-        view.settings.push((key, modified));
-        view.tie(state, &Holds::of(state, state.time_ms()));
-        Ok(view)
+        Ok(Self::of_selection(state, Selection::default())?.tied(state))
+    }
+
+    /// Like `of`, for a question about one set or network. It reads only the partitions that are planned together with those
+    /// of `network`. It has all workers, so that it can also say why one of another set is of no use.
+    ///
+    /// # Errors
+    /// Never fails for a state whose invariants hold.
+    pub fn around(state: &State, network: &Name) -> Result<Self, ClusterError> {
+        let scopes = Scopes::of(state);
+        let selection = scopes.select(&scopes.of_network(network));
+        Ok(Self::read(state, CountedAt::Target, selection, &Selection::default())?.tied(state))
+    }
+
+    /// Like `of`, for a part of the cluster, and without the ownership policies: each plan of the balancer reads those.
+    ///
+    /// # Errors
+    /// Never fails for a state whose invariants hold.
+    pub fn of_selection(state: &State, selection: Selection) -> Result<Self, ClusterError> {
+        Self::read(state, CountedAt::Target, selection.clone(), &selection)
+    }
+
+    fn tied(mut self, state: &State) -> Self {
+        self.tie(state, &Holds::of(state, state.time_ms()));
+        self
     }
 
     /// Like `of`, for a plan that places one network as if its pool had granted it. Other partitions stay unowned.
@@ -98,18 +118,57 @@ impl ClusterView {
         Self::counted_at(state, CountedAt::Owner)
     }
 
+    /// Like `of_owners`, for a part of the cluster.
+    ///
+    /// # Errors
+    /// Never fails for a state whose invariants hold.
+    pub fn of_selected_owners(state: &State, selection: Selection) -> Result<Self, ClusterError> {
+        Self::read(state, CountedAt::Owner, selection.clone(), &selection)
+    }
+
     /// Builds a view of the whole state, without ties.
     pub(crate) fn counted_at(state: &State, counted: CountedAt) -> Result<Self, ClusterError> {
-        let implied = Implied::of(state);
-        let all = Reader::new(state, counted, &implied).partitions().into_iter();
-        let (of_sets, partitions) = all.partition(|spec| implied.is_set(&spec.id.network));
-        let traffic = traffic(state, state.all());
+        Self::read(state, counted, Selection::default(), &Selection::default())
+    }
 
-        let mut view = Self::with_sets(workers(state, &implied), partitions, of_sets, &traffic)?;
+    /// Builds a view of the partitions of `selection`, and of the workers of `with_workers`, which must include it.
+    fn read(
+        state: &State,
+        counted: CountedAt,
+        selection: Selection,
+        with_workers: &Selection,
+    ) -> Result<Self, ClusterError> {
+        let implied = Implied::within(state, with_workers);
+        let mut reader = Reader::new(state, counted, &implied);
+        let mut partitions = Vec::new();
+        let mut of_sets = Vec::new();
+        let mut rates = Vec::new();
+        for name in selection.networks(state) {
+            let own = reader.partitions_in(&name);
+            let all = if implied.is_set(&name) { &mut of_sets } else { &mut partitions };
+            all.extend(own);
+            rates.extend(traffic(state, state.all_in(&name)));
+        }
+
+        let workers = workers_within(state, &implied, with_workers);
+        let mut view = Self::with_sets(workers, partitions, of_sets, &rates)?;
         view.counted = counted;
         view.implied = Some(Arc::new(implied));
-        view.networks = network_versions(state, counted);
+        view.networks = network_versions(state, counted, &selection);
+        view.selection = selection;
+        view.read_settings(state);
         Ok(view)
+    }
+
+    /// Updates all that depends on settings: how many partitions a worker may have.
+    pub(super) fn read_settings(&mut self, state: &State) {
+        for worker in &mut self.workers {
+            worker.partitions_max = partitions_max(state);
+        }
+        let key = Key::setting(&Name::new(PARTITIONS_MAX).expect("the constant is a valid name"));
+        let modified = state.get(&key).map_or(Revision(0), |record| record.modified);
+        self.settings =
+            if self.counted == CountedAt::Target { vec![(key, modified)] } else { Vec::new() };
     }
 }
 
@@ -164,30 +223,40 @@ impl Implied {
     }
 
     pub(crate) fn of(state: &State) -> Self {
-        let all: Vec<&Worker> = state.distinct_workers().collect();
+        Self::within(state, &Selection::default())
+    }
+
+    /// Reads only the selected workers, sets and networks. No other worker can run their partitions.
+    pub(super) fn within(state: &State, selection: &Selection) -> Self {
+        let all = selection.distinct_workers(state);
         let workers = || all.iter().copied();
-        let is_restricted = |name: &Name| workers().any(|worker| !state.may_run(worker, name));
-        let names = if state.has_accounts() { shard_set::names(state) } else { Vec::new() };
-        let restricted: BTreeSet<Name> = names.into_iter().filter(is_restricted).collect();
+        let set_records = selection.definitions::<Set>(state);
+        let networks = selection.definitions::<Network>(state);
+        let network_names = || networks.iter().map(|(name, ..)| name);
+
+        let is_restricted = |name: &&Name| {
+            state.has_accounts() && workers().any(|worker| !state.may_run(worker, name))
+        };
+        let names = set_records.iter().map(|(name, ..)| name).chain(network_names());
+        let restricted: BTreeSet<Name> = names.filter(is_restricted).cloned().collect();
         let choosy: Vec<&Worker> = workers().filter(|it| names_networks(&it.labels)).collect();
-        let networks = (!choosy.is_empty()).then(|| records::<Network>(state));
-        let names = networks.into_iter().flatten().map(|(name, ..)| name);
-        let declined =
-            names.filter(|name| choosy.iter().any(|it| !serves(state, it, name))).collect();
-        let components = workers().any(|it| names_components(&it.labels));
+        let is_declined = |name: &&Name| choosy.iter().any(|worker| !serves(state, worker, name));
+        let declined = network_names().filter(is_declined).cloned().collect();
+        // All workers of a set declare its component, so its first and its last need not cause a rebuild.
+        let components = selection.is_one_set() || workers().any(|it| names_components(&it.labels));
         let is_mixed = components && workers().any(|worker| !names_components(&worker.labels));
         let claimed = if is_mixed { claimed_components(state) } else { BTreeMap::new() };
 
         let mut sets = BTreeMap::new();
-        for (name, set) in state.all::<Set>() {
+        for (name, set, _) in set_records {
             let mut requires = Labels::from([(member_label(&name), NETWORK_VALUE.to_owned())]);
             if restricted.contains(&name) {
                 requires.insert(permission_label(&name), PERMISSION_VALUE.to_owned());
             }
             sets.insert(name, ImpliedOfSet { requires: requires.into(), is_named: set.is_named });
         }
-        let networks = state.all::<Network>();
-        let former_sets = networks.filter_map(|(name, network)| former::of(&name, &network.spec));
+        let former_sets =
+            networks.iter().filter_map(|(name, network, _)| former::of(name, &network.spec));
         let former_sets = former_sets.map(|set| set.name).collect();
         Self { level: state.level(), components, restricted, declined, claimed, sets, former_sets }
     }
@@ -210,8 +279,16 @@ fn claimed_components(state: &State) -> BTreeMap<Name, BTreeSet<String>> {
 
 /// Returns the workers that have a session. One that is down owns nothing and takes nothing, so a view leaves it out.
 pub(crate) fn workers(state: &State, implied: &Implied) -> Vec<WorkerSpec> {
-    let live = state.live_workers().filter_map(|(name, _)| record(state, &Key::worker(&name)));
-    live.map(|found| worker_spec(state, implied, found)).collect()
+    workers_within(state, implied, &Selection::default())
+}
+
+pub(super) fn workers_within(
+    state: &State,
+    implied: &Implied,
+    selection: &Selection,
+) -> Vec<WorkerSpec> {
+    let selected = selection.workers(state).into_iter();
+    selected.map(|found| worker_spec(state, implied, found)).collect()
 }
 
 pub(crate) fn worker_spec(
@@ -240,20 +317,30 @@ pub(crate) fn worker_spec(
             false => labels.remove(&permission_label(network)),
         };
     }
-    // Its session holds its partitions and its own record.
-    let settings = state.settings();
-    let partitions_max = settings.worker_partitions_max.min(settings.session_records_max - 1);
+    let partitions_max = partitions_max(state);
     let (capacity, state) = (worker.capacity.clone(), worker.state);
     WorkerSpec { name, version, capacity, labels, partitions_max, state }
 }
 
+fn partitions_max(state: &State) -> u64 {
+    // A worker's session holds its partitions and its own record.
+    let settings = state.settings();
+    settings.worker_partitions_max.min(settings.session_records_max - 1)
+}
+
 /// Returns the modification revisions of the sets and networks, for the basis of moves. Grants have no basis.
-pub(crate) fn network_versions(state: &State, counted: CountedAt) -> BTreeMap<Name, Revision> {
+pub(crate) fn network_versions(
+    state: &State,
+    counted: CountedAt,
+    selection: &Selection,
+) -> BTreeMap<Name, Revision> {
     if counted == CountedAt::Owner {
         return BTreeMap::new();
     }
-    let sets = records::<Set>(state).map(|(name, _, modified)| (name, modified));
-    sets.chain(records::<Network>(state).map(|(name, _, modified)| (name, modified))).collect()
+    let sets = selection.definitions::<Set>(state).into_iter();
+    let networks = selection.definitions::<Network>(state).into_iter();
+    let sets = sets.map(|(name, _, modified)| (name, modified));
+    sets.chain(networks.map(|(name, _, modified)| (name, modified))).collect()
 }
 
 /// Returns the labels that a partition of a network requires, with the implied ones.
@@ -353,8 +440,9 @@ impl<'a> Reader<'a> {
     pub(super) fn partitions_in(&mut self, network: &Name) -> Vec<PartitionSpec> {
         let range = KeyRange::in_network(Kind::Partition, network);
         let records = self.state.range(&range).filter_map(|(key, record)| typed(key, record));
-        let mut partitions: Vec<_> = records.filter_map(|it| self.partition(it)).collect();
-        partitions.sort_by(|a, b| a.id.cmp(&b.id));
+        let mut partitions = Vec::with_capacity(self.state.partitions_in(network) as usize);
+        partitions.extend(records.filter_map(|it| self.partition(it)));
+        partitions.sort_unstable_by(|a, b| a.id.cmp(&b.id));
         partitions
     }
 
@@ -445,7 +533,9 @@ pub(crate) fn rate(sender: Option<&Arc<Versioned<Record>>>, connection: &Connect
 }
 
 /// Returns the records of a kind, with their modification revisions.
-fn records<T: RecordValue>(state: &State) -> impl Iterator<Item = (T::Id, &T, Revision)> {
+pub(super) fn records<T: RecordValue>(
+    state: &State,
+) -> impl Iterator<Item = (T::Id, &T, Revision)> {
     state.records_of(T::KIND).filter_map(|(key, record)| typed(key, record))
 }
 

@@ -1,4 +1,4 @@
-//! The input of placement: a cluster's workers and partitions, addressed by index.
+//! The input of placement: the workers and partitions of a cluster, or of one of its [`scopes`], addressed by index.
 //!
 //! Invariants: workers are indexed in name order; the partitions of networks come first, in id order, and then those of
 //! [`sets`], in any; a resource has the same number in needs and capacities; the input is validated once, when the view is built.
@@ -15,6 +15,7 @@ pub(crate) mod holdings;
 pub(crate) mod label_index;
 mod observed;
 pub(crate) mod paged;
+pub(crate) mod scopes;
 mod sets;
 pub(crate) mod sums;
 pub(crate) mod topology;
@@ -33,8 +34,8 @@ use super::{
     placement::ties::Ties,
     view::{
         adjacency::Adjacency, amounts::Amounts, fleets::Fleets, from_state::Implied,
-        groups::Groups, label_index::lacked, observed::Observed, paged::Paged, sums::Sums,
-        topology::Topology,
+        groups::Groups, label_index::lacked, observed::Observed, paged::Paged, scopes::Selection,
+        sums::Sums, topology::Topology,
     },
 };
 
@@ -179,6 +180,8 @@ pub(crate) enum CountedAt {
 pub struct ClusterView {
     /// The worker that moving partitions are charged to.
     pub(super) counted: CountedAt,
+    /// The part of the cluster that it contains.
+    pub(super) selection: Selection,
     /// The implied labels of workers and partitions. `None` if the view was not built from a state.
     pub(super) implied: Option<Arc<Implied>>,
     /// Sorted by name.
@@ -297,6 +300,7 @@ impl ClusterView {
         let ids = of_sets.iter().map(|spec| spec.id.clone());
         let numbers_of_sets = ids.zip(first_of_sets..).collect();
         partitions.append(&mut of_sets);
+        partitions.shrink_to_fit();
 
         let resources = resources(&partitions);
         let counted = Name::new(COUNTED).expect("the constant is a valid name");
@@ -315,6 +319,7 @@ impl ClusterView {
         let worker_of = partitions.iter().map(owner).collect();
         let mut view = Self {
             counted: CountedAt::Target,
+            selection: Selection::default(),
             implied: None,
             requirements: requirements(&partitions),
             workers,
@@ -385,6 +390,18 @@ impl ClusterView {
     #[must_use]
     pub fn partitions(&self) -> &[PartitionSpec] {
         &self.partitions
+    }
+
+    /// Returns the sets and networks that have partitions.
+    pub(super) fn network_names(&self) -> Vec<Name> {
+        let mut names = Vec::new();
+        let mut rest = &self.partitions[..self.first_of_sets as usize];
+        while let Some(first) = rest.first() {
+            names.push(first.id.network.clone());
+            rest = &rest[rest.partition_point(|spec| spec.id.network == first.id.network)..];
+        }
+        names.extend(self.sums.by_set.keys().cloned());
+        names
     }
 
     /// Returns the index of a worker.
@@ -517,6 +534,10 @@ fn resources(partitions: &[PartitionSpec]) -> Vec<Name> {
 
 fn requirements(partitions: &[PartitionSpec]) -> BTreeMap<Labels, BTreeSet<u32>> {
     let mut members = BTreeMap::<&Labels, Vec<u32>>::new();
-    (0..).zip(partitions).for_each(|(at, it)| members.entry(&*it.requires).or_default().push(at));
+    let mut numbers = 0..;
+    // The partitions of a set share their labels, which are then compared once.
+    for run in partitions.chunk_by(|a, b| Arc::ptr_eq(&a.requires, &b.requires)) {
+        members.entry(&*run[0].requires).or_default().extend(numbers.by_ref().take(run.len()));
+    }
     members.into_iter().map(|(labels, all)| (labels.clone(), all.into_iter().collect())).collect()
 }

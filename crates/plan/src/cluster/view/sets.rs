@@ -38,7 +38,8 @@ impl ClusterView {
     }
 
     /// Counts the partitions of a set or network.
-    pub(crate) fn count_in(&self, network: &Name) -> usize {
+    #[must_use]
+    pub fn count_in(&self, network: &Name) -> usize {
         if let Some(set) = self.sums.by_set.get(network) {
             return set.partitions;
         }

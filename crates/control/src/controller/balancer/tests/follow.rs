@@ -86,15 +86,14 @@ proptest! {
         let mut state = empty_state();
         let mut sessions = vec![(name("old"), worker(&mut state, "old", 12_000))];
         network(&mut state, 12);
-        let (mut known, mut now) = (None, NOW);
+        let (mut known, mut now) = (Ledgers::default(), NOW);
         for step in steps {
             take(&mut state, &mut sessions, &mut now, step);
-            let mut fresh = None;
-            known.iter_mut().for_each(Ledger::forget_hints);
+            let mut fresh = Ledgers::default();
+            known.forget_hints();
             let planned = moves::plan(&mut known, &state, &Default::default(), now, &Default::default(), false);
             prop_assert_eq!(planned, moves::plan(&mut fresh, &state, &Default::default(), now, &Default::default(), false));
-            let view = |ledger: Option<&mut Ledger>| format!("{:?}", ledger.map(Ledger::view));
-            prop_assert_eq!(view(known.as_mut()), view(fresh.as_mut()));
+            prop_assert_eq!(known.printed_views(), fresh.printed_views());
         }
     }
 }
