@@ -67,7 +67,7 @@ pub use crate::{
     streams::{
         mirror::{Mirror, Records, Update},
         views::watch::{load_snapshot, view_filter, watch_from_snapshot},
-        watch::filter_problem,
+        watch::{filter_problem, watch_partitions_of},
     },
 };
 

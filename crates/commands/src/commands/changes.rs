@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use quorate_client::{Client, Error, Reason, Start, WatchEvent, WatchOptions};
-use quorate_core::{Filter, Key, KeyRange, Kind, Revision};
+use quorate_client::{
+    Client, Error, Reason, Start, Watch, WatchEvent, WatchOptions, internal::watch_partitions_of,
+};
+use quorate_core::{Filter, Key, KeyRange, Kind, Name, Revision};
 
 use super::Context;
 use crate::output::note;
@@ -22,6 +24,8 @@ pub(super) struct Changes {
     pub(super) filter: Filter,
     /// Whether each change includes the previous record.
     pub(super) with_previous: bool,
+    /// The only set or network whose partitions are of interest. Changes of others may still arrive.
+    pub(super) partitions_of: Option<Name>,
 }
 
 /// Reads the cluster's current revision.
@@ -60,7 +64,7 @@ impl Changes {
         }
         let mut from = self.from.unwrap_or(Revision(1));
         let mut may_skip = self.from.is_none();
-        let mut stream = client.watch(self.options(context, from));
+        let mut stream = self.watch(context, client, from);
         loop {
             let event = match stream.next().await {
                 Ok(event) => event,
@@ -72,7 +76,7 @@ impl Changes {
 
                         _ => return Err(error.into()),
                     }
-                    stream = client.watch(self.options(context, from));
+                    stream = self.watch(context, client, from);
                     continue;
                 }
             };
@@ -93,14 +97,15 @@ impl Changes {
         }
     }
 
-    fn options(&self, context: &Context, from: Revision) -> WatchOptions {
-        WatchOptions {
+    fn watch(&self, context: &Context, client: &Client, from: Revision) -> Watch {
+        let options = WatchOptions {
             start: Start::From(from),
             filter: self.filter.clone(),
             with_previous: self.with_previous,
             progress_interval: self.end.map_or(Duration::ZERO, |_| PROGRESS_INTERVAL),
             give_up_after: Some(context.global.timeout()),
             ..WatchOptions::default()
-        }
+        };
+        watch_partitions_of(client, options, self.partitions_of.clone())
     }
 }

@@ -35,7 +35,8 @@ pub(super) async fn recent(
 ) -> Result<Vec<Decision>> {
     let end = changes::now(client).await.map_err(|error| context.explain(&error))?;
     let filter = Filter { kinds: vec![Kind::Partition], ..filter };
-    let kept = Changes { from: None, end: Some(end), filter, with_previous: false };
+    let kept =
+        Changes { from: None, end: Some(end), filter, with_previous: false, partitions_of: None };
     let mut found: Vec<Decision> = Vec::new();
     let collect = |event| {
         found.extend(decision(&event));

@@ -25,7 +25,9 @@ pub(super) async fn run(context: &Context, args: Events) -> Result<()> {
         false => Some(changes::now(&client).await.map_err(|error| context.explain(&error))?),
     };
     let filter = Filter { kinds: kinds(&client).await, ..Filter::default() };
-    let kept = Changes { from: args.from, end, filter, with_previous: true };
+    // The notices of a network also depend on workers, sessions, alerts and actions, which a filter for it would exclude.
+    let partitions_of = args.network.clone();
+    let kept = Changes { from: args.from, end, filter, with_previous: true, partitions_of };
     let show = |event: WatchEvent| {
         let found = found(&event);
         let mut wanted = found.iter().filter(|notice| is_wanted(&args, notice));

@@ -37,7 +37,13 @@ async fn replay(context: &Context, args: &History) -> Result<()> {
 
     let is_of_keys = args.key.is_some() || args.prefix.is_some();
     let from = args.from.filter(|_| !is_partition);
-    let kept = Changes { from, end: Some(end), filter: filter(args), with_previous: is_of_keys };
+    let kept = Changes {
+        from,
+        end: Some(end),
+        filter: filter(args),
+        with_previous: is_of_keys,
+        partitions_of: None,
+    };
     let on_cut = |oldest| {
         if args.from < Some(oldest) {
             note_cut(if is_of_keys { "keys" } else { "all changes" }, oldest);
@@ -78,7 +84,13 @@ async fn partition_changes(
 
     let filter =
         Filter { kinds: vec![Kind::Partition], partition: Some(id.clone()), ..Filter::default() };
-    let kept = Changes { from: args.from, end: Some(end), filter, with_previous: true };
+    let kept = Changes {
+        from: args.from,
+        end: Some(end),
+        filter,
+        with_previous: true,
+        partitions_of: None,
+    };
     let mut cut = None;
     let mut events = Vec::new();
     let collect = |event| {

@@ -93,8 +93,10 @@ impl Hub {
             *from = selection.first(&view.state).max(*from);
         }
 
-        let stream_filter =
-            StreamFilter::new(selection, spec.with_previous, spec.message_bytes_max);
+        let stream_filter = StreamFilter {
+            partitions_of: spec.partitions_of.clone(),
+            ..StreamFilter::new(selection, spec.with_previous, spec.message_bytes_max)
+        };
         let group_handle = self.groups.join(stream_filter);
         let cursor = match place {
             Place::At(from) => Cursor::follow(group_handle, on_loss, from),

@@ -5,7 +5,7 @@
 use std::{sync::Arc, time::Duration};
 
 use quorate_core::{
-    ClusterId, Filter, Key, KeyedRecord, Origin, PartitionId, Record, RestoreEpoch, Revision,
+    ClusterId, Filter, Key, KeyedRecord, Name, Origin, PartitionId, Record, RestoreEpoch, Revision,
     Versioned,
 };
 
@@ -101,6 +101,8 @@ pub struct WatchSpec {
     /// The largest message that the caller accepts, in bytes, if it exceeds gRPC's default of 4
     /// MiB.
     pub message_bytes_max: usize,
+    /// The only set or network for which changes of partitions and their statuses are wanted.
+    pub partitions_of: Option<Name>,
 }
 
 impl From<WatchSpec> for v1::WatchRequest {
@@ -120,6 +122,7 @@ impl From<WatchSpec> for v1::WatchRequest {
             resync: spec.resync,
             progress_interval_ms: interval,
             message_bytes_max: u64::try_from(spec.message_bytes_max).unwrap_or(u64::MAX),
+            partitions_of: spec.partitions_of.map(String::from).unwrap_or_default(),
         }
     }
 }
@@ -147,6 +150,10 @@ impl TryFrom<v1::WatchRequest> for WatchSpec {
             resync: request.resync,
             progress_interval: Duration::from_millis(request.progress_interval_ms.into()),
             message_bytes_max: usize::try_from(request.message_bytes_max).unwrap_or(usize::MAX),
+            partitions_of: match request.partitions_of.as_str() {
+                "" => None,
+                text => Some(name(text, "partitions_of")?),
+            },
         })
     }
 }

@@ -205,7 +205,10 @@ fn name(stream_filter: &StreamFilter) -> Vec<u8> {
     name.push(stream_filter.with_previous.into());
     name.extend(stream_filter.event_bytes_max.to_be_bytes());
     let viewer = selection.viewer().map_or("", |viewer| viewer.as_str());
-    name.extend(viewer.bytes().chain(viewer.len().to_be_bytes()));
+    let network = stream_filter.partitions_of.as_ref().map_or("", |network| network.as_str());
+    for text in [viewer, network] {
+        name.extend(text.bytes().chain(text.len().to_be_bytes()));
+    }
     name
 }
 

@@ -1,7 +1,7 @@
 //! Scans the history for a filter's next message. Pure.
 
 use quorate_core::{
-    Event, MemberId, Revision,
+    Change, Event, KeyRange, Kind, MemberId, Name, Revision,
     internal::watch::{Candidates, Projection, Selection},
     store::mutation::{Mutation, planted},
 };
@@ -27,6 +27,8 @@ pub struct StreamFilter {
     pub with_previous: bool,
     /// Maximum size of an event with previous records, in bytes. A larger one is sent without them.
     pub event_bytes_max: usize,
+    /// The only set or network for which changes of partitions and their statuses are sent.
+    pub partitions_of: Option<Name>,
 }
 
 impl StreamFilter {
@@ -37,13 +39,21 @@ impl StreamFilter {
         // group.
         let accepted = if with_previous { message_bytes_max } else { 0 };
         let event_bytes_max = accepted.max(MESSAGE_BYTES_DEFAULT) - AROUND_EVENT_BYTES;
-        Self { selection, with_previous, event_bytes_max }
+        Self { selection, with_previous, event_bytes_max, partitions_of: None }
     }
 
     /// Encodes the visible part of an event. `None`: nothing is visible.
     fn see<'a>(&self, projection: &Projection<'a>, event: &'a Event) -> Option<EncodedEvent> {
         let revision = event.revision;
-        let shown = projection.changes(event);
+        let mut shown = projection.changes(event);
+        if let Some(network) = &self.partitions_of {
+            let own = [Kind::Partition, Kind::PartitionStatus]
+                .map(|kind| KeyRange::in_network(kind, network));
+            let is_foreign = |Change { key, .. }: &Change| {
+                own.iter().any(|range| range.kind() == key.kind && !range.contains(key))
+            };
+            shown.retain(|change| !is_foreign(change));
+        }
         let encode = |with_previous| EncodedEvent::Changes {
             revision,
             changes: shown.iter().map(|it| encode_change(it, revision, with_previous)).collect(),

@@ -24,7 +24,7 @@ use std::{
 
 use futures::{FutureExt as _, Stream};
 use http::uri::PathAndQuery;
-use quorate_core::{Filter, Kind, Level, Revision, internal::watch::Selection};
+use quorate_core::{Filter, Kind, Level, Name, Revision, internal::watch::Selection};
 use quorate_platform::log;
 use quorate_proto::{
     ConvertError,
@@ -125,6 +125,15 @@ impl Client {
     }
 }
 
+/// Like [`Client::watch`], but lets the coordinator leave out the changes of partitions, and of their statuses, that are not
+/// of `network`. An older one sends them all the same.
+#[must_use]
+pub fn watch_partitions_of(client: &Client, options: WatchOptions, network: Option<Name>) -> Watch {
+    let mut watch = client.watch(options);
+    watch.partitions_of = network;
+    watch
+}
+
 /// Describes what a filter asks for but can never match.
 #[must_use]
 pub fn filter_problem(filter: &Filter) -> Option<String> {
@@ -167,6 +176,8 @@ pub struct Watch {
     ended: Option<Error>,
     /// The only endpoint to connect to.
     only: Option<EndpointIndex>,
+    /// The only set or network whose partitions are of interest.
+    partitions_of: Option<Name>,
     /// The header of the last message.
     header: Option<Header>,
     /// Wakes the reader of the [`Stream`], in place of the timers that end with each poll.
@@ -213,6 +224,7 @@ impl Watch {
             attempts: Attempts::new(),
             ended: None,
             only: None,
+            partitions_of: None,
             header: None,
             alarm: None,
             is_terminated: false,
@@ -319,6 +331,7 @@ impl Watch {
                 resync: self.options.resync,
                 progress_interval: self.options.progress_interval,
                 message_bytes_max: self.client.config().message_bytes_max,
+                partitions_of: self.partitions_of.clone(),
             };
             Connection::open(self.client.clone(), index, spec, self.only.is_none())
         };

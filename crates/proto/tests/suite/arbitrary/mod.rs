@@ -562,9 +562,24 @@ pub(crate) fn watch_spec() -> impl Strategy<Value = WatchSpec> {
                 worker,
             });
     let interval = any::<u32>().prop_map(|ms| std::time::Duration::from_millis(ms.into()));
-    (start, filter, any::<[bool; 2]>(), interval, any::<usize>()).prop_map(
-        |(start, filter, [with_previous, resync], progress_interval, message_bytes_max)| {
-            WatchSpec { start, filter, with_previous, resync, progress_interval, message_bytes_max }
+    (start, filter, any::<[bool; 2]>(), interval, any::<usize>(), option::of(name())).prop_map(
+        |(
+            start,
+            filter,
+            [with_previous, resync],
+            progress_interval,
+            message_bytes_max,
+            partitions_of,
+        )| {
+            WatchSpec {
+                start,
+                filter,
+                with_previous,
+                resync,
+                progress_interval,
+                message_bytes_max,
+                partitions_of,
+            }
         },
     )
 }

@@ -5,6 +5,7 @@ mod cost;
 mod cursor;
 mod fold;
 mod index;
+mod partitions_of;
 mod property;
 mod size;
 mod views;
