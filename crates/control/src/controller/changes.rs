@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 
 use quorate_core::{
-    Allocation, Holder, Key, Kind, Name, Network, Partition, PartitionId, PartitionNeeds,
-    PartitionState, Pool, Record, RecordValue as _, Revision, Set, State, internal::NETWORKS,
+    Account, Allocation, Holder, Key, Kind, Name, Network, Partition, PartitionId, PartitionNeeds,
+    PartitionState, Pool, Record, RecordValue as _, Revision, Set, State, Worker,
+    internal::NETWORKS,
 };
 
 /// A changed record with its previous and new value.
@@ -42,6 +43,17 @@ impl<'a> Changed<'a> {
             Holder::Partition(id) => Some(id),
             Holder::Session(_) => None,
         }
+    }
+
+    /// Returns the records of a worker before and after the change.
+    pub(super) fn workers(&self) -> impl Iterator<Item = &'a Worker> + use<'a> {
+        [self.before, self.after].into_iter().flatten().filter_map(Worker::of)
+    }
+
+    /// Returns whether an account has the same roles before and after the change.
+    pub(super) fn keeps_roles(&self) -> bool {
+        let accounts = self.before.and_then(Account::of).zip(self.after.and_then(Account::of));
+        accounts.is_some_and(|(before, after)| before.roles == after.roles)
     }
 
     /// Returns the pool that has gained or lost a kind of resource. That changes which needs are taken from it.

@@ -13,11 +13,12 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
-    Edge, Key, Kind, Level, Link, Load, LoadId, Name, Network, Partition, RecordValue as _,
-    Revision, Set, State, Throughput, Worker,
+    Edge, Key, Kind, Level, Link, Load, LoadId, Name, Network, Partition, Revision, Set, State,
+    Throughput,
     internal::{
         network_of_key,
         policy::{PolicySnapshot, PolicySubject},
+        shard_set::sets_of,
     },
 };
 use quorate_plan::{
@@ -114,10 +115,7 @@ impl<V: View> Followed<V> {
         self.seen = Some((state.revision(), state.level()));
         let changes = || changes::since(state, seen).into_iter().flatten();
 
-        let divides = |kind| matches!(kind, Kind::Worker | Kind::Set | Kind::Network | Kind::Edge);
-        if changes().any(|change| divides(change.key.kind)) {
-            self.divide(state);
-        }
+        self.divide(state, changes());
         if self.views.is_empty() {
             return;
         }
@@ -166,45 +164,70 @@ impl<V: View> Followed<V> {
         self.views.retain(|scope, _| is_needed(scope));
     }
 
-    /// Divides the cluster again, and drops the views that have gained or lost a set.
-    fn divide(&mut self, state: &State) {
-        let before = std::mem::replace(&mut self.scopes, Scopes::of(state));
-        let old: BTreeSet<Scope> = before.all().collect();
-        let new: BTreeSet<Scope> = self.scopes.all().collect();
-        for scope in old.symmetric_difference(&new) {
-            let Scope::Set(name) = scope else { continue };
-            self.views.remove(scope);
-
-            // Most are sets that were just created or deleted, and those were never in the shared scope.
-            let is_shared_set =
-                before.shared_sets().contains(name) || self.scopes.shared_sets().contains(name);
-            let has_partitions_there = match new.contains(scope) {
-                true => self
-                    .views
-                    .get(&Scope::Shared)
-                    .is_some_and(|it| it.view.cluster().count_in(name) > 0),
-                false => state.all_in::<Partition>(name).next().is_some(),
-            };
-            if is_shared_set || has_partitions_there {
-                self.views.remove(&Scope::Shared);
+    /// Updates the scopes, and drops the views that have gained or lost a set.
+    fn divide<'a>(&mut self, state: &State, changes: impl Iterator<Item = Changed<'a>>) {
+        let mut names = BTreeSet::new();
+        let mut has_new_edges = false;
+        for change in changes {
+            let key = change.key;
+            match key.kind {
+                Kind::Worker => names.extend(change.workers().flat_map(sets_of)),
+                Kind::Set => names.extend(key.id::<Set>()),
+                Kind::Network => names.extend(key.id::<Network>()),
+                Kind::Edge => {
+                    let Some(edge) = key.id::<Edge>() else { continue };
+                    names.extend([edge.from.set().clone(), edge.to.set().clone()]);
+                    has_new_edges = true;
+                }
+                _ => {}
             }
         }
+
+        if has_new_edges {
+            self.scopes.read_edges(state);
+        }
+        for name in &names {
+            self.read_set(state, name);
+        }
+    }
+
+    fn read_set(&mut self, state: &State, name: &Name) {
+        let before = self.scopes.of_network(name);
+        let was_shared_set = self.scopes.shared_sets().contains(name);
+        self.scopes.read_set(state, name);
+        if self.scopes.of_network(name) == before {
+            return;
+        }
+        self.views.remove(&Scope::Set(name.clone()));
+
+        // Most are sets that were just created or deleted, and those were never in the shared scope.
+        let has_partitions_there = match before {
+            Scope::Shared => self.is_in_shared_view(name),
+            Scope::Set(_) => state.all_in::<Partition>(name).next().is_some(),
+        };
+        if was_shared_set || self.scopes.shared_sets().contains(name) || has_partitions_there {
+            self.views.remove(&Scope::Shared);
+        }
+    }
+
+    fn is_in_shared_view(&self, network: &Name) -> bool {
+        let shared = self.views.get(&Scope::Shared);
+        shared.is_some_and(|entry| entry.view.cluster().count_in(network) > 0)
     }
 
     /// Notes a change in the scopes whose plans it can affect.
     fn route(&mut self, state: &State, change: &Changed<'_>) {
         let key = change.key;
         match key.kind {
-            // Roles and accounts determine which networks a worker may run.
+            // Roles and accounts determine which networks a worker may run. Tokens do not.
+            Kind::Account if change.keeps_roles() => {}
             Kind::Setting | Kind::Role | Kind::Account => {
                 for entry in self.views.values_mut() {
                     entry.pending.push(key.clone());
                 }
             }
             Kind::Worker => {
-                for worker in
-                    [change.before, change.after].into_iter().flatten().filter_map(Worker::of)
-                {
+                for worker in change.workers() {
                     self.note(&self.scopes.of_worker(worker), key);
                 }
             }
@@ -218,10 +241,9 @@ impl<V: View> Followed<V> {
                 let Some(name) = key.id::<Set>() else { return };
                 let scope = self.scopes.of_network(&name);
                 // A set that is gone has no scope, and would make the shared view index all its partitions again.
-                let shared = self.views.get(&Scope::Shared);
                 if scope != Scope::Shared
                     || state.get(key).is_some()
-                    || shared.is_some_and(|entry| entry.view.cluster().count_in(&name) > 0)
+                    || self.is_in_shared_view(&name)
                 {
                     self.note(&scope, key);
                 }

@@ -2,8 +2,8 @@
 
 use proptest::prelude::*;
 use quorate_core::{
-    Command, EdgeEnd, EdgeId, Record, Resources, SetCommand, ShardSetOptions, Stamp, WorkerState,
-    apply,
+    Command, EdgeEnd, EdgeId, Record, Resources, SetCommand, ShardSetOptions, Stamp, Worker,
+    WorkerState, apply,
     fixtures::{accept, chain, empty_state, name, open_session, put, register_worker},
     internal::{
         link::LinkCommand,
@@ -138,6 +138,7 @@ proptest! {
                 apply(&mut state, stamp, &command);
             }
             followed.follow(&state);
+            prop_assert_eq!(followed.scopes(), &Scopes::of(&state));
             if !is_planned {
                 continue;
             }

@@ -4,8 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
-    Command, Key, Kind, Name, PartitionId, PartitionStatus, RecordValue as _, Replicas, Revision,
-    Set, State, Worker,
+    Command, Key, Kind, Name, PartitionId, PartitionStatus, Replicas, Revision, Set, State,
     dataflow::definition::OwnershipOptions,
     internal::{
         policy::{PolicyCommand, ownership_options},
@@ -32,7 +31,7 @@ const PARTITIONS_PER_MS: u64 = 25;
 /// Times are on the leader's monotonic clock.
 #[derive(Debug, Default)]
 pub(super) struct Standbys {
-    /// The sets and networks that ask for standbys. `None` after options have changed.
+    /// The sets and networks that ask for standbys. `None` after the options of a network have changed.
     networks: Option<BTreeMap<Name, OwnershipOptions>>,
     /// The others that may have standbys left. `None` means all.
     unchecked: Option<BTreeSet<Name>>,
@@ -74,14 +73,15 @@ impl Standbys {
             has_changed = true;
         }
         for change in changes {
-            has_changed |= self.read(&change, scopes);
+            has_changed |= self.read(state, &change, scopes);
         }
         has_changed
     }
 
     /// Asks for a plan, since something has changed.
     pub(super) fn wake(&mut self, now: Now) {
-        if self.networks.as_ref().is_none_or(|it| !it.is_empty()) {
+        let has_leftovers = self.unchecked.as_ref().is_none_or(|names| !names.is_empty());
+        if has_leftovers || self.networks.as_ref().is_none_or(|it| !it.is_empty()) {
             self.due_ms = Some(self.due_ms.unwrap_or(u64::MAX).min(now.elapsed_ms));
         }
     }
@@ -150,7 +150,7 @@ impl Standbys {
     }
 
     /// Returns whether a change matters.
-    fn read(&mut self, change: &Changed<'_>, scopes: &Scopes) -> bool {
+    fn read(&mut self, state: &State, change: &Changed<'_>, scopes: &Scopes) -> bool {
         let key = change.key;
         // A split waits for the grants of the new shards.
         let partition = key.as_partition().or_else(|| change.holder().cloned());
@@ -161,7 +161,10 @@ impl Standbys {
                 planned.idle_until_ms = 0;
             }
         } else if let Some(set) = key.id::<Set>() {
-            self.networks = None;
+            if let Some(networks) = &mut self.networks {
+                networks.remove(&set);
+                networks.extend(replicated(state, set.clone()));
+            }
             // The set may have had a scope of its own until now, and a later set of this name must not find its ledger.
             self.forget(&Scope::Set(set.clone()));
             if scopes.shared_sets().contains(&set) {
@@ -173,8 +176,7 @@ impl Standbys {
         } else if changes::is_options(key) {
             self.forget_options();
         } else if key.kind == Kind::Worker {
-            for worker in [change.before, change.after].into_iter().flatten().filter_map(Worker::of)
-            {
+            for worker in change.workers() {
                 self.forget(&scopes.of_worker(worker));
             }
         } else if matches!(
@@ -253,9 +255,12 @@ impl Planned {
 
 /// Returns the sets and networks that ask for standbys.
 fn replicated_networks(state: &State) -> BTreeMap<Name, OwnershipOptions> {
-    let names = shard_set::names(state).into_iter();
-    let all = names.map(|name| (name.clone(), ownership_options(state, &name)));
-    all.filter(|(_, options)| options.standbys > 0).collect()
+    shard_set::names(state).into_iter().filter_map(|name| replicated(state, name)).collect()
+}
+
+fn replicated(state: &State, name: Name) -> Option<(Name, OwnershipOptions)> {
+    let options = ownership_options(state, &name);
+    (options.standbys > 0).then_some((name, options))
 }
 
 fn divert(state: &State, id: PartitionId, standby: Name) -> Action {

@@ -38,11 +38,13 @@ pub enum Scope {
 type Separate = BTreeMap<Name, Arc<BTreeSet<Name>>>;
 
 /// The scopes of one state. They change only with its workers, sets, networks and edges.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Scopes {
     separate: Arc<Separate>,
     /// The sets in the shared scope.
     shared: BTreeSet<Name>,
+    /// Those of them that have an edge to or from another set.
+    connected: BTreeSet<Name>,
 }
 
 /// The workers and partitions that a view contains. The default is the whole cluster.
@@ -71,30 +73,48 @@ impl Scopes {
     /// Reads all live workers, sets and edges, and no partition.
     #[must_use]
     pub fn of(state: &State) -> Self {
-        let mut sets: BTreeMap<Name, BTreeSet<Name>> =
-            state.all::<Set>().map(|(name, _)| (name, BTreeSet::new())).collect();
-        let mut shared = BTreeSet::new();
-        for (name, worker) in state.live_workers() {
-            match set_of(worker).filter(|_| is_dedicated(worker)) {
-                Some(set) => _ = sets.entry(set).or_default().insert(name),
-                None => shared.extend(sets_of(worker)),
-            }
+        let mut scopes = Self::default();
+        scopes.read_edges(state);
+        let mut names = scopes.connected.clone();
+        names.extend(state.all::<Set>().map(|(name, _)| name));
+        names.extend(state.live_workers().flat_map(|(_, worker)| sets_of(worker)));
+        for name in &names {
+            scopes.read_set(state, name);
         }
+        scopes
+    }
+
+    /// Reads all edges. After one has changed, call this, and then [`Self::read_set`] for both its ends.
+    pub fn read_edges(&mut self, state: &State) {
+        self.connected.clear();
         for (edge, _) in state.all::<Edge>() {
             if edge.from.set() != edge.to.set() {
-                shared.extend([edge.from.set().clone(), edge.to.set().clone()]);
+                self.connected.extend([edge.from.set().clone(), edge.to.set().clone()]);
             }
         }
+    }
 
-        let mut separate = Separate::new();
-        for (set, workers) in sets {
-            if shared.contains(&set) || state.get(&Key::network(&set)).is_some() {
-                shared.insert(set);
-            } else {
-                separate.insert(set, Arc::new(workers));
-            }
+    /// Finds the scope of one name again, after the set or network of that name, or a worker with a label for it, has changed.
+    pub fn read_set(&mut self, state: &State, name: &Name) {
+        let mut workers = BTreeSet::new();
+        let mut is_shared = self.connected.contains(name);
+        for (worker_name, worker) in state.live_workers_of(name) {
+            is_shared |= !is_dedicated(worker);
+            workers.insert(worker_name);
         }
-        Self { separate: Arc::new(separate), shared }
+        let is_set = !workers.is_empty() || state.get(&Key::set(name)).is_some();
+        is_shared |= is_set && state.get(&Key::network(name)).is_some();
+
+        if is_shared {
+            self.shared.insert(name.clone());
+        } else {
+            self.shared.remove(name);
+        }
+        if is_set && !is_shared {
+            Arc::make_mut(&mut self.separate).insert(name.clone(), Arc::new(workers));
+        } else if self.separate.contains_key(name) {
+            Arc::make_mut(&mut self.separate).remove(name);
+        }
     }
 
     /// Returns all scopes.
