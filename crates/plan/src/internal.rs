@@ -4,14 +4,15 @@ pub use crate::cluster::{
     balancing::{
         join::{Joiners, SharePlan, share_with},
         restraints::{
-            Restrained, Restraints, rebalance_under, rebalance_within, relative_loads,
-            without_reported_loads,
+            HOT_PPM, Restrained, Restraints, is_tolerated, rebalance_under, rebalance_within,
+            relative_loads, without_reported_loads,
         },
     },
     explanations::{
         describe::{DescribedHold, describe_holds},
+        explain::explain_with_reason,
+        reasons::{Inquiry, Reason, ReasonCause, Reasons, unowned::Unowned},
         risks::{plan_without, risks},
-        unowned::{Missing, Unowned},
     },
     holds::{Cause, Held, Holds, MassLoss},
     moves::{

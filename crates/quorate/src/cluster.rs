@@ -44,8 +44,8 @@ pub mod plan {
 
     pub use quorate_core::registry::plan::{
         Alternative, Basis, EvacuationCause, Explanation, GranularityLimit, Layout, Move,
-        MoveReason, NetworkPlan, Obstacle, Occupancy, PartitionChange, PartitionLayout, Plan,
-        ProcessMove, ProcessReason, ProcessScaling, RejectedPartition, Reshaping, Standing,
-        Verdict, WorkerStanding,
+        MoveReason, NetworkPlan, Obstacle, Occupancy, PartitionChange, PartitionLayout,
+        PlacementReason, Plan, ProcessMove, ProcessReason, ProcessScaling, RejectedPartition,
+        Reshaping, Standing, Verdict, WorkerStanding,
     };
 }

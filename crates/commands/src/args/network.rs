@@ -417,6 +417,8 @@ Examples:
   quorate partition merge pipeline/2 pipeline/3 --output json";
 
 const EXPLAIN_PARTITION_EXAMPLES: &str = "\
+The first line gives the reason. The other workers of the partition's set or network follow.
+
 A worker's load is a share of its fair share, as in `worker list`. Traffic is the sum of bytes per
 second times distance: 0 within a worker, 1 between workers, 2 between racks, 3 between zones (the
 workers' labels `rack` and `zone`).

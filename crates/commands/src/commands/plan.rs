@@ -136,7 +136,7 @@ pub(super) async fn explain_partition(
     }
     let filter = Filter { partition: Some(id.clone()), ..Filter::default() };
     let decisions = decisions::recent(context, &client, filter).await?;
-    let holds = hold_rows(context, client.holds_of(id).await)?;
+    let mut holds = hold_rows(context, client.holds_of(id).await)?;
     let routes = client.list_routes(None).of_partition(id).await;
     let routes = routes.map_err(|error| context.explain(&error))?.value;
     let reported = Reported::new(routes.first());
@@ -147,7 +147,14 @@ pub(super) async fn explain_partition(
         return context.output.one("", &value);
     }
     let status = reported.remark().map(|it| format!("\nStatus: {it}\n")).unwrap_or_default();
-    let text = explanation_text(&explained, &holds) + &status + &holds_text(&holds);
+    // `worker` is the next owner, if the partition has a target.
+    let has_owner = routes.first().is_none_or(|it| it.owner.is_some() && it.served_by == *id);
+    let owner = explained.leaving.as_ref().or(explained.worker.as_ref()).filter(|_| has_owner);
+    let text = explanation_text(&explained, owner, &holds);
+    if let Some(reason) = &explained.reason {
+        holds.retain(|hold| !hold.says(&reason.text));
+    }
+    let text = text + &status + &holds_text(&holds);
     context.output.text(&(text + &decisions::text(&decisions)))
 }
 

@@ -5,7 +5,7 @@
 use std::{collections::BTreeMap, fmt::Write as _};
 
 use quorate_core::{
-    NetworkSpec, PartitionId, ProcessEdge,
+    Name, NetworkSpec, PartitionId, ProcessEdge,
     registry::plan::{
         Alternative, Explanation, GranularityLimit, Layout, Move, MoveReason, NetworkPlan,
         Obstacle, Plan, ProcessMove, Standing, Verdict,
@@ -171,28 +171,43 @@ fn workers_text(before: &Standing, after: &Standing) -> Table {
     table
 }
 
-/// Formats the explanation of a partition's placement as text.
-pub(crate) fn explanation_text(explained: &Explanation, holds: &[HoldRow]) -> String {
-    let Explanation { partition, worker, leaving, traffic, load_ppm, fair_ppm, others } = explained;
-    let place = if leaving.is_some() && leaving != worker { "is planned for" } else { "is on" };
-    let mut out = match worker {
-        None => format!("Partition {partition} has no owner.\n"),
-        Some(worker) => format!(
-            "Partition {partition} {place} worker {worker}. Cross-worker traffic: {}. Load of the \
-             worker: {} of its fair share.\n",
+/// Formats the explanation of a partition's placement as text: its reason, and then the details.
+pub(crate) fn explanation_text(
+    explained: &Explanation,
+    owner: Option<&Name>,
+    holds: &[HoldRow],
+) -> String {
+    let Explanation { partition, worker, leaving, reason, traffic, load_ppm, fair_ppm, others } =
+        explained;
+    let place = owner.map_or("has no owner".to_owned(), |owner| format!("is on worker {owner}"));
+    let why = match (reason, leaving) {
+        (Some(reason), _) => format!(": {}", reason.text),
+        (None, Some(_)) => ": it is moving".to_owned(),
+        (None, None) => String::new(),
+    };
+    let mut out = format!("Partition {partition} {place}{why}.\n");
+    if let Some(left_ms) = reason.as_ref().and_then(|reason| reason.left_ms) {
+        writeln!(out, "That lasts at most {} s more.", left_ms.div_ceil(1_000))
+            .expect("a String takes everything");
+    }
+    if let Some(worker) = worker {
+        writeln!(
+            out,
+            "Cross-worker traffic: {}. Load of worker {worker}: {} of its fair share.",
             byte_rate(*traffic),
             percent(*load_ppm)
-        ),
-    };
-    if let Some(leaving) = leaving {
-        writeln!(out, "It is moving: worker {leaving} still owns it.")
-            .expect("a String takes everything");
+        )
+        .expect("a String takes everything");
     }
     if !others.is_empty() {
         let mut table = Table::new(OTHERS);
-        let is_wanting = worker.is_none() || load_ppm > fair_ppm;
+        let need = match owner {
+            None => Need::Owner,
+            Some(_) if load_ppm > fair_ppm => Need::Relief,
+            Some(_) => Need::Nothing,
+        };
         for other in others {
-            let mut cells = other_cells(other, is_wanting);
+            let mut cells = other_cells(other, need);
             if let Some(text) = holds.iter().find_map(|it| it.link_to(other.worker.as_str())) {
                 text.clone_into(&mut cells[3]);
             }
@@ -203,8 +218,17 @@ pub(crate) fn explanation_text(explained: &Explanation, holds: &[HoldRow]) -> St
     out
 }
 
-/// `is_wanting` says that the partition has no owner, or one above its fair share.
-fn other_cells(other: &Alternative, is_wanting: bool) -> Vec<String> {
+/// What a partition would gain from any other worker.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Need {
+    Owner,
+    /// Its owner is above its fair share.
+    Relief,
+    Nothing,
+}
+
+/// States only facts about the worker. What holds the partition back is its reason.
+fn other_cells(other: &Alternative, need: Need) -> Vec<String> {
     let worker = other.worker.to_string();
     match &other.verdict {
         Verdict::Blocked(blocked) => {
@@ -213,19 +237,15 @@ fn other_cells(other: &Alternative, is_wanting: bool) -> Vec<String> {
         Verdict::Possible { traffic, load_ppm, over_ppm } => {
             let rate = byte_rate(*traffic);
             let why = match (*over_ppm, *traffic) {
+                _ if need == Need::Owner => "the worker has room".to_owned(),
                 (1.., _) => format!(
                     "its load would exceed the balancer's limit of {}",
                     percent(load_ppm.saturating_sub(*over_ppm))
                 ),
                 (0, 1..) => format!("would add {rate} between workers"),
-                (0, 0) if is_wanting => "it fits, but a hold, a failed load, a cooldown or the \
-                    tolerance of balancing takes precedence"
-                    .to_owned(),
+                (0, 0) if need == Need::Relief => "the worker has room".to_owned(),
                 (0, 0) => "no gain: cross-worker traffic would stay the same".to_owned(),
-                (0, _) => format!(
-                    "would save {rate} between workers, but even loads, the cost of a move, \
-                     a cooldown or a pause in balancing take precedence"
-                ),
+                (0, _) => format!("the worker has room, and would save {rate} between workers"),
             };
             let sign = if *traffic < 0 { '-' } else { '+' };
             vec![worker, percent(*load_ppm), format!("{sign}{rate}"), why]
@@ -361,7 +381,14 @@ pub(crate) fn explanation_json(explained: &Explanation) -> Value {
             }),
         }
     };
+    let reason = explained.reason.as_ref().map(|reason| {
+        json!({
+            "cause": reason.cause, "text": reason.text,
+            "worker": reason.worker.as_ref().map(ToString::to_string), "left_ms": reason.left_ms,
+        })
+    });
     json!({
+        "reason": reason,
         "partition": explained.partition.to_string(),
         "worker": explained.worker.as_ref().map(ToString::to_string),
         "leaving": explained.leaving.as_ref().map(ToString::to_string),

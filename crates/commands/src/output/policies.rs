@@ -23,6 +23,11 @@ pub(crate) struct HoldRow {
 }
 
 impl HoldRow {
+    /// Returns whether it only repeats a partition's reason.
+    pub(crate) fn says(&self, reason: &str) -> bool {
+        self.text == reason
+    }
+
     /// Returns the text, if a link keeps the partition off this worker.
     pub(super) fn link_to(&self, worker: &str) -> Option<&str> {
         (self.policy == "link" && self.worker.as_deref() == Some(worker)).then_some(&self.text)

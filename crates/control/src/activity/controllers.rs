@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
+use quorate_plan::internal::ReasonCause;
 
 /// Activity counters of this coordinator's controllers. Clones share the counters.
 #[derive(Debug, Clone, Default)]
@@ -137,11 +138,13 @@ pub enum HoldReason {
     WorkerBackoff,
     /// Partitions wait for their owners, in a restart grace or after a mass loss.
     AwaitingWorkers,
+    /// Failed moves have closed the gate.
+    GateClosed,
 }
 
 impl HoldReason {
     /// All reasons. Those that more controllers can have come first.
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 8] = [
         Self::NotLeading,
         Self::Disabled,
         Self::Maintenance,
@@ -149,19 +152,21 @@ impl HoldReason {
         Self::Cooldown,
         Self::WorkerBackoff,
         Self::AwaitingWorkers,
+        Self::GateClosed,
     ];
 
-    /// Returns the label used in metrics.
+    /// Returns the label used in metrics. It is also the cause in the explanation of a partition that stays for this reason.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::NotLeading => "not_leading",
-            Self::Disabled => "disabled",
-            Self::Maintenance => "maintenance",
-            Self::UnderWay => "under_way",
-            Self::Cooldown => "cooldown",
-            Self::WorkerBackoff => "worker_backoff",
-            Self::AwaitingWorkers => "awaiting_workers",
+            Self::Disabled => ReasonCause::Disabled.as_str(),
+            Self::Maintenance => ReasonCause::Maintenance.as_str(),
+            Self::UnderWay => ReasonCause::UnderWay.as_str(),
+            Self::Cooldown => ReasonCause::Cooldown.as_str(),
+            Self::WorkerBackoff => ReasonCause::WorkerBackoff.as_str(),
+            Self::AwaitingWorkers => ReasonCause::AwaitingWorkers.as_str(),
+            Self::GateClosed => ReasonCause::GateClosed.as_str(),
         }
     }
 }

@@ -4,8 +4,8 @@ use quorate_core::{
     Key, Name, PartitionId, Revision,
     registry::plan::{
         Alternative, Basis, EvacuationCause, Explanation, GranularityLimit, Layout, Move,
-        MoveReason, Obstacle, Occupancy, PartitionLayout, Plan, ProcessMove, ProcessReason,
-        RejectedPartition, Standing, Verdict, WorkerStanding,
+        MoveReason, Obstacle, Occupancy, PartitionLayout, PlacementReason, Plan, ProcessMove,
+        ProcessReason, RejectedPartition, Standing, Verdict, WorkerStanding,
     },
 };
 
@@ -13,6 +13,10 @@ use super::{
     ConvertError, Within, decode_enum, each, name, record::resources, required, write::partition_id,
 };
 use crate::v1;
+
+/// The subjects of the rule `NOT_ACTIVE`.
+const DOWN: &str = "down";
+const DRAINING: &str = "draining";
 
 impl From<&Plan> for v1::Plan {
     fn from(plan: &Plan) -> Self {
@@ -151,6 +155,8 @@ impl From<&Obstacle> for v1::Blocked {
             Obstacle::Full { partitions_max } => (String::new(), *partitions_max),
             Obstacle::Capacity { resource, missing } => (resource.to_string(), *missing),
             Obstacle::AntiAffinity { group, .. } => (group.to_string(), 0),
+            Obstacle::Down => (DOWN.to_owned(), 0),
+            Obstacle::Draining => (DRAINING.to_owned(), 0),
             _ => (String::new(), 0),
         };
         let partition = match blocked {
@@ -171,7 +177,11 @@ impl TryFrom<v1::Blocked> for Obstacle {
         Ok(match v1::BlockedRule::try_from(blocked.rule).map_err(|_| unknown())? {
             v1::BlockedRule::Unspecified => return Err(unknown()),
             v1::BlockedRule::NoWorker => Self::NoWorker,
-            v1::BlockedRule::NotActive => Self::NotActive,
+            v1::BlockedRule::NotActive => match blocked.subject.as_str() {
+                DOWN => Self::Down,
+                DRAINING => Self::Draining,
+                _ => Self::NotActive,
+            },
             v1::BlockedRule::Label => Self::Label { label: blocked.subject },
             v1::BlockedRule::Reserved => {
                 Self::Reserved { partition: partition_id(&blocked.partition, "partition")? }
@@ -252,6 +262,33 @@ impl TryFrom<v1::Alternative> for Alternative {
     }
 }
 
+impl From<PlacementReason> for v1::PlacementReason {
+    fn from(reason: PlacementReason) -> Self {
+        Self {
+            cause: reason.cause,
+            text: reason.text,
+            worker: reason.worker.map(String::from).unwrap_or_default(),
+            until_ms: reason.until_ms.unwrap_or(0),
+            left_ms: reason.left_ms.unwrap_or(0),
+        }
+    }
+}
+
+impl TryFrom<v1::PlacementReason> for PlacementReason {
+    type Error = ConvertError;
+
+    fn try_from(reason: v1::PlacementReason) -> Result<Self, ConvertError> {
+        let has_deadline = reason.until_ms > 0;
+        Ok(Self {
+            worker: optional_name(&reason.worker, "worker")?,
+            cause: reason.cause,
+            text: reason.text,
+            until_ms: has_deadline.then_some(reason.until_ms),
+            left_ms: has_deadline.then_some(reason.left_ms),
+        })
+    }
+}
+
 /// Decodes the explanation of a partition's placement.
 ///
 /// # Errors
@@ -264,6 +301,7 @@ pub fn explanation(
         partition,
         worker: optional_name(&answer.worker, "worker")?,
         leaving: optional_name(&answer.leaving, "leaving")?,
+        reason: answer.reason.map(PlacementReason::try_from).transpose().within("reason")?,
         traffic: answer.traffic,
         load_ppm: answer.load_ppm,
         fair_ppm: answer.fair_ppm,

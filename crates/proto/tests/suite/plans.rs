@@ -5,8 +5,8 @@ use quorate_core::{
     fixtures::name,
     registry::plan::{
         Alternative, Basis, EvacuationCause, Explanation, GranularityLimit, Layout, Move,
-        MoveReason, Obstacle, Occupancy, PartitionLayout, Plan, ProcessMove, ProcessReason,
-        RejectedPartition, Standing, Verdict, WorkerStanding,
+        MoveReason, Obstacle, Occupancy, PartitionLayout, PlacementReason, Plan, ProcessMove,
+        ProcessReason, RejectedPartition, Standing, Verdict, WorkerStanding,
     },
 };
 use quorate_proto::{ConvertError, convert::plan::explanation, v1};
@@ -101,11 +101,20 @@ fn explanations_come_back() {
     let possible = Verdict::Possible { traffic: -4, load_ppm: 5, over_ppm: 6 };
     let others: Vec<Alternative> = blocked
         .into_iter()
+        .chain([Obstacle::Down, Obstacle::Draining].map(Verdict::Blocked))
         .chain([possible])
         .map(|verdict| Alternative { worker: name("w"), verdict })
         .collect();
     for worker in [None, Some(name("home"))] {
+        let reason = worker.is_some().then(|| PlacementReason {
+            cause: "cooldown".into(),
+            text: "it is in its cooldown".into(),
+            worker: worker.clone(),
+            until_ms: Some(9),
+            left_ms: Some(0),
+        });
         let answer = v1::ExplainPartitionResponse {
+            reason: reason.clone().map(Into::into),
             header: None,
             worker: worker.clone().map(String::from).unwrap_or_default(),
             leaving: "old".into(),
@@ -120,6 +129,7 @@ fn explanations_come_back() {
             partition: id(0),
             worker,
             leaving,
+            reason,
             traffic: 1,
             load_ppm: 2,
             fair_ppm: 3,

@@ -112,7 +112,7 @@ fn an_unowned_partition_raises_an_alert_until_it_is_assigned() {
     });
     assert_eq!(fields(&alert), ["check", "message", "severity", "since", "subject", "value"]);
     assert_eq!((&alert["subject"], &alert["severity"]), (&"net/0".into(), &"critical".into()));
-    assert_eq!(alert["message"], "it has no owner: no worker accepts partitions");
+    assert_eq!(alert["message"], "it has no owner: no worker runs for its network");
 
     let _worker = register(&cluster, "w1");
     until_blocking("the end of the alert", || {

@@ -12,7 +12,7 @@ use quorate_core::{
 };
 use quorate_plan::{
     cluster::{ClusterError, ClusterView},
-    internal::{Scope, Selection, relative_loads},
+    internal::{HOT_PPM, Scope, Selection, is_tolerated, relative_loads},
 };
 
 use crate::controller::{
@@ -20,8 +20,7 @@ use crate::controller::{
     timeline::Timeline,
 };
 
-/// A worker is hot from above this share of the fair load, until it is back at the second.
-const HOT_PPM: u64 = 2_000_000;
+/// A worker that is [hot](HOT_PPM) stays so until it is back at this share of the fair load.
 const RELIEVED_PPM: u64 = 1_250_000;
 
 /// The ledgers of all scopes.
@@ -180,11 +179,9 @@ impl Ledger {
                 self.freed.push(id.clone());
             }
         }
-        let tolerated =
-            1_000_000 - settings.balance_below_ppm..=1_000_000 + settings.balance_above_ppm;
         loads
             .into_iter()
-            .filter(|(_, ppm)| !tolerated.contains(ppm))
+            .filter(|(_, ppm)| !is_tolerated(settings, *ppm))
             .map(|(name, _)| name)
             .collect()
     }

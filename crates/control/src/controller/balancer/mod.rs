@@ -34,7 +34,7 @@ use quorate_core::{
 use quorate_plan::{Strategies, internal::Joiners};
 
 pub use self::moves::{MovePlan, PlannedMove, plan_now};
-use self::{join::Shares, ledger::Ledgers};
+use self::{join::Shares, joins::Joins, ledger::Ledgers};
 use super::{
     changes,
     runner::{Action, ActionCount, Controller, Now, Outcome, Pace, Plan, held},
@@ -165,6 +165,14 @@ impl Balancer {
             has_backlog.then(|| self.backlog_since_ms.unwrap_or(now.elapsed_ms));
         self.backlog_since_ms.is_some_and(|since_ms| now.elapsed_ms < since_ms + RETRY_MS)
     }
+}
+
+/// Returns the workers that lack their share, as a new leader would classify them. It reads the history.
+#[must_use]
+pub fn joiners(state: &State, now_ms: u64) -> Joiners {
+    let mut joins = Joins::default();
+    joins.follow(state, now_ms, true);
+    joins.joiners(state, now_ms)
 }
 
 fn act(moves: &[PlannedMove], basis: Basis) -> Action {

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 
 use quorate_core::{
     Name, PartitionId, State,
+    internal::policy::active,
     registry::plan::{Basis, Move, MoveReason, Plan},
 };
 use quorate_plan::{
@@ -129,11 +130,14 @@ pub(super) fn plan(
 
     let any = |test: fn(&ScopePlan<'_>) -> bool| scopes.iter().any(test);
     let plan = MovePlan::of_all(scopes.iter().map(|scope| &scope.planned.plan));
+    let is_gate_closed = plan.moves.is_empty() && has_closed_gate(&scopes, state, now_ms);
     if plan.moves.is_empty() && (must_wait || any(|scope| scope.planned.is_out_of_budget)) {
-        return Err(HoldReason::UnderWay);
+        return Err(if is_gate_closed { HoldReason::GateClosed } else { HoldReason::UnderWay });
     }
     let has_closed_workers = any(|scope| scope.planned.has_closed_workers);
+    // In the order in which a partition's reason names them.
     let reasons = [
+        (is_gate_closed, HoldReason::GateClosed),
         (any(|scope| scope.planned.is_waiting), HoldReason::AwaitingWorkers),
         (!excluded.is_empty() || has_closed_workers, HoldReason::WorkerBackoff),
         (any(|scope| scope.is_uneven), HoldReason::Cooldown),
@@ -190,6 +194,7 @@ impl Pass<'_> {
             || planned.is_waiting
             || planned.has_closed_workers
             || planned.changes_with_time
+            || has_failed_handoff(&ledger.view, state)
             || excluded.iter().any(|name| ledger.view.worker(name).is_some());
         let has_moves = planned.plan.moves().any(|one| one.from.is_some());
         ledger.is_settled = !is_provisional && !has_moves && !planned.is_out_of_budget;
@@ -213,6 +218,20 @@ fn keep_accepted(scopes: &mut [ScopePlan<'_>], state: &State, now_ms: u64) -> bo
         must_wait |= wave.len() < count;
     }
     must_wait
+}
+
+fn has_closed_gate(scopes: &[ScopePlan<'_>], state: &State, now_ms: u64) -> bool {
+    // A gate reads all fleets, and only a failed handoff can close it.
+    let views = scopes.iter().map(|scope| scope.view);
+    let views: Vec<&ClusterView> = views.filter(|view| has_failed_handoff(view, state)).collect();
+    !views.is_empty() && Gate::of_views(&views, state, now_ms).closed().next().is_some()
+}
+
+fn has_failed_handoff(view: &ClusterView, state: &State) -> bool {
+    active(state).any(|(id, facts)| {
+        facts.handoff_in_progress().is_some_and(|handoff| handoff.has_failed)
+            && view.partition(id).is_some()
+    })
 }
 
 /// Plans with the current settings, ignoring anything that pauses or delays the balancer.

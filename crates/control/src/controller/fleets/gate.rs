@@ -23,7 +23,7 @@ use super::{
     replicas::{copy, drain, set, shares},
     world::{TICK_MS, World},
 };
-use crate::controller::balancer::plan_now;
+use crate::{activity::HoldReason, controller::balancer::plan_now};
 
 const NEVER_MS: u64 = 1 << 40;
 
@@ -138,6 +138,7 @@ fn a_partition_closes_the_gate_only_if_a_move_broke_it_and_until_it_is_resumed()
     world.unloadable = broken.iter().cloned().collect();
     world.run(100_000);
     assert!(broken.len() == 1 && world.owned_by("w2").len() <= 1, "{broken:?}");
+    assert_eq!(world.held, Some(HoldReason::GateClosed));
     world.policy(PolicyCommand::Resume(broken)).unwrap();
     world.run(10_000);
     assert!(world.owned_by("w2").len() >= 3, "{:?}", world.owners());

@@ -4,7 +4,7 @@ use quorate_core::{
     Partition, PartitionId, PartitionState, Severity, State,
     internal::{replicas, shard_set::ShardSet, shell_word, unsettled},
 };
-use quorate_plan::internal::{Holds, Missing, Unowned};
+use quorate_plan::internal::{ReasonCause, Reasons};
 
 use super::age::Ages;
 use crate::health::check::{Finding, Findings, HealthContext};
@@ -23,7 +23,7 @@ pub(super) struct Overdue<'a> {
 pub(super) fn unowned(context: &HealthContext, ages: &mut Ages) -> Findings {
     let state = context.state();
     let max = state.settings().health_unowned_ms_max;
-    let holds = Holds::of(state, context.now_ms());
+    let mut reasons = Reasons::of(state, context.now_ms(), Vec::new());
     let mut overdue = Vec::new();
     for (key, record, partition) in unsettled::<Partition>(state) {
         let Some(id) = key.as_partition() else { continue };
@@ -34,16 +34,12 @@ pub(super) fn unowned(context: &HealthContext, ages: &mut Ages) -> Findings {
         }
         let age_ms = ages.of(context, key, record);
         // The other holds have alerts of their own, and a restart grace is intended.
-        if age_ms > max && !holds.held.contains_key(&id) {
+        if age_ms > max && !reasons.holds().held.contains_key(&id) {
             overdue.push(Overdue { id, partition, age_ms });
         }
     }
 
-    let mut unowned = None;
-    findings(state, &overdue, Severity::Critical, |one| {
-        let unowned = unowned.get_or_insert_with(|| Unowned::of(state));
-        format!("it has no owner: {}", why(unowned, &one.id))
-    })
+    findings(state, &overdue, Severity::Critical, |one| message(&mut reasons, &one.id))
 }
 
 /// Returns a finding for each partition, or one for a set that has too many. `overdue` must be grouped by set.
@@ -72,15 +68,12 @@ pub(super) fn findings(
     findings
 }
 
-/// Says what a partition waits for.
-fn why(unowned: &mut Unowned<'_>, id: &PartitionId) -> String {
-    let explain = || format!("`quorate partition explain {}`", shell_word(&id.to_string()));
-    match unowned.missing(id) {
-        Some(Missing::Grant(why) | Missing::Worker(why)) => why,
-        Some(Missing::Room(why)) => format!("{why}; {} shows what is missing", explain()),
-        None => format!(
-            "a worker has room for it, but may have missed its heartbeats; see {}",
-            explain()
-        ),
+/// Gives an unowned partition's reason, and where to find its details if it concerns single workers.
+fn message(reasons: &mut Reasons<'_>, id: &PartitionId) -> String {
+    let Some(reason) = reasons.why_waiting(id) else { return "it has no owner".to_owned() };
+    if reason.worker.is_none() && reason.cause != ReasonCause::Assigning {
+        return format!("it has no owner: {}", reason.text);
     }
+    let word = shell_word(&id.to_string());
+    format!("it has no owner: {}; see `quorate partition explain {word}`", reason.text)
 }

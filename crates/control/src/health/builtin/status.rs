@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use quorate_core::{
-    Name, OwnerState, PartitionId, PartitionStatus, Severity,
+    Name, OwnerState, Partition, PartitionId, PartitionStatus, Severity,
     internal::{
-        policy::{breaker, of_partition, suspects},
+        policy::{breaker, is_served, of_partition, suspects},
         unsettled,
     },
 };
@@ -17,6 +17,8 @@ use crate::health::check::{Finding, Findings, HealthContext};
 const FAILURES_MAX: u32 = 3;
 /// A load that takes longer is reported.
 const LOADING_MS_MAX: u64 = 300_000;
+/// Likewise, while no partition of its set or network is served.
+const LOADING_ALL_MS_MAX: u64 = 60_000;
 /// The most partitions that a message names.
 const NAMED_MAX: usize = 5;
 
@@ -24,20 +26,33 @@ const NAMED_MAX: usize = 5;
 /// there is one finding for each network.
 pub(super) fn partitions(context: &HealthContext, ages: &mut Ages) -> Findings {
     let (state, mut troubles) = (context.state(), BTreeMap::<Name, Vec<_>>::new());
+    let mut served = BTreeMap::<Name, bool>::new();
+    let mut has_served = |network: &Name| {
+        let find = || state.all_in::<Partition>(network).any(|(id, _)| is_served(state, &id));
+        *served.entry(network.clone()).or_insert_with(find)
+    };
     for (key, record, status) in unsettled::<PartitionStatus>(state) {
         let Some(id) = key.id::<PartitionStatus>() else { continue };
-        let is_served = status.state == OwnerState::Serving;
+        let is_serving = status.state == OwnerState::Serving;
         let error = &status.error;
         let worker = status.worker.as_ref().map(Name::as_str).unwrap_or_default();
+        let loading_ms = match status.state {
+            OwnerState::Loading => ages.of(context, key, record),
+            _ => 0,
+        };
         let trouble = if status.failures >= FAILURES_MAX {
             (Severity::Critical, format!("keeps failing: {error}"))
-        } else if is_served && of_partition(state, &id).is_some_and(|it| it.failures.is_unsaved) {
+        } else if is_serving && of_partition(state, &id).is_some_and(|it| it.failures.is_unsaved) {
             (Severity::Warning, format!("stays on worker {worker}: {error}"))
         } else if of_partition(state, &id).is_some_and(|it| it.failures.is_task_failing) {
             (Severity::Warning, format!("is served on worker {worker}, but its {error}"))
-        } else if status.state == OwnerState::Loading
-            && ages.of(context, key, record) > LOADING_MS_MAX
-        {
+        } else if loading_ms > LOADING_ALL_MS_MAX && !has_served(&id.network) {
+            let text = format!(
+                "has been loading on worker {worker} for over a minute, and no partition of {} is served",
+                id.network
+            );
+            (Severity::Warning, text)
+        } else if loading_ms > LOADING_MS_MAX {
             (
                 Severity::Warning,
                 format!("has been loading on worker {worker} for over five minutes"),

@@ -114,7 +114,7 @@ fn a_partition_is_missed_after_a_while_and_it_is_said_why() {
     assert!(find(partition::unowned, &state, 1_000 + max).is_empty());
     let missed = find(partition::unowned, &state, 1_001 + max);
     assert_eq!(found(&missed), [("n/0", Severity::Critical), ("n/1", Severity::Critical)]);
-    assert_eq!(missed["n/0"].message, "it has no owner: no worker accepts partitions");
+    assert_eq!(missed["n/0"].message, "it has no owner: no worker runs for its network");
     let session = register(&mut state, "w");
     grant(&mut state, 0, "w", session);
     let missed = find(partition::unowned, &state, 1_001 + max);
@@ -450,7 +450,7 @@ fn alerts_about_a_named_partition_use_its_name_and_quote_it_in_commands() {
     register(&mut state, "stranger");
     let message =
         |state: &State| find(partition::unowned, state, 900_000)["s/eu/a b"].message.clone();
-    assert_eq!(message(&state), "it has no owner: no worker of its shard set accepts shards");
+    assert_eq!(message(&state), "it has no owner: no worker runs for its shard set");
     let owner = register_member(&mut state, "s", "w", None);
     assert!(message(&state).contains("`quorate partition explain 's/eu/a b'`"));
 
@@ -461,6 +461,31 @@ fn alerts_about_a_named_partition_use_its_name_and_quote_it_in_commands() {
         find(pipeline::releasing, &state, 900_000)["s/eu/a b"].message,
         "partition s/eu/a b is stuck in releasing: worker s.w has not saved and released it"
     );
+}
+
+#[test]
+fn a_set_whose_partitions_all_load_for_over_a_minute_raises_a_warning() {
+    let mut state = with_set(2);
+    let owner = register_member(&mut state, "s", "w", None);
+    let declare = PolicyCommand::Declare(owner.session, Abilities::new(true, false));
+    accept(&mut state, &Command::Policy(declare));
+    let grant = |text| Grant { partition: id(text), owner: owner.clone() };
+    accept(&mut state, &Command::AssignPartitions { grants: vec![grant("s/t0"), grant("s/t1")] });
+
+    assert!(find(status::partitions, &state, 50_000).is_empty());
+    let findings = find(status::partitions, &state, 70_000);
+    assert_eq!(found(&findings), [("s", Severity::Warning)]);
+    assert_eq!(
+        findings["s"].message,
+        "s/t0 has been loading on worker s.w for over a minute, and no partition of s is served; also s/t1"
+    );
+
+    // One slow load among served partitions has five minutes.
+    let epoch = state.partition(&id("s/t0")).unwrap().epoch.unwrap();
+    let report = PolicyCommand::Report(owner.session, vec![(id("s/t0"), Report::Serving(epoch))]);
+    accept(&mut state, &Command::Policy(report));
+    assert!(find(status::partitions, &state, 70_000).is_empty());
+    assert_eq!(found(&find(status::partitions, &state, 310_000)), [("s", Severity::Warning)]);
 }
 
 #[test]

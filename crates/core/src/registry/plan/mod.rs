@@ -12,7 +12,7 @@ mod scaling;
 use std::fmt;
 
 pub use basis::{Basis, Occupancy, counts_on};
-pub use explanation::{Alternative, Explanation, Verdict};
+pub use explanation::{Alternative, Explanation, PlacementReason, Verdict};
 pub use network::{
     GranularityLimit, Layout, NetworkPlan, PartitionLayout, ProcessMove, ProcessReason,
 };
@@ -202,6 +202,10 @@ pub enum Obstacle {
         /// What the pool lacks, for people.
         reason: String,
     },
+    /// Like `NotActive`, for a worker that is known to be down.
+    Down,
+    /// Like `NotActive`, for a worker that is known to be drained.
+    Draining,
 }
 
 impl Obstacle {
@@ -210,7 +214,7 @@ impl Obstacle {
     pub const fn as_str(&self) -> &'static str {
         match self {
             Self::NoWorker => "no_worker",
-            Self::NotActive => "not_active",
+            Self::NotActive | Self::Down | Self::Draining => "not_active",
             Self::Label { .. } => "label",
             Self::Full { .. } => "full",
             Self::Capacity { .. } => "capacity",
@@ -225,7 +229,7 @@ impl Obstacle {
     pub const fn number(&self) -> i32 {
         match self {
             Self::NoWorker => 1,
-            Self::NotActive => 2,
+            Self::NotActive | Self::Down | Self::Draining => 2,
             Self::Label { .. } => 3,
             Self::Full { .. } => 4,
             Self::Capacity { .. } => 5,
@@ -241,6 +245,8 @@ impl fmt::Display for Obstacle {
         match self {
             Self::NoWorker => f.write_str("no worker accepts partitions"),
             Self::NotActive => f.write_str("the worker accepts no partitions"),
+            Self::Down => f.write_str("the worker is down"),
+            Self::Draining => f.write_str("the worker is drained"),
             Self::Label { label } => write!(f, "the worker lacks {}", label_text(label)),
             Self::AntiAffinity { group, partition } => {
                 write!(f, "the worker has {partition}, of the same anti-affinity group {group}")

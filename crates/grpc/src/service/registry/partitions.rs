@@ -199,6 +199,7 @@ impl PartitionService for Partitions {
             header: Some(header.into()),
             worker: explained.worker.map(String::from).unwrap_or_default(),
             leaving: explained.leaving.map(String::from).unwrap_or_default(),
+            reason: explained.reason.map(Into::into),
             traffic: explained.traffic,
             load_ppm: explained.load_ppm,
             fair_ppm: explained.fair_ppm,

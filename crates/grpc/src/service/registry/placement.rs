@@ -7,13 +7,13 @@ use std::{
 
 use quorate_control::controller::balancer;
 use quorate_core::{
-    Key, KeyRange, Kind, Name, Need, PartitionId, PartitionState, Record, State,
+    Key, KeyRange, Kind, Name, Need, PartitionId, State,
     internal::{Visible, partial},
-    registry::plan::{Alternative, Explanation, Obstacle, Plan, Verdict},
+    registry::plan::{Explanation, Plan},
 };
 use quorate_plan::{
-    cluster::{BalancePolicy, ClusterError, ClusterView, explain},
-    internal::{plan_without, risks},
+    cluster::{BalancePolicy, ClusterError, ClusterView},
+    internal::{Inquiry, explain_with_reason, plan_without, risks},
 };
 use quorate_platform::log;
 use quorate_proto::{ErrorDetails, Reason, convert::Header, v1};
@@ -59,24 +59,20 @@ impl<'a> PlacementQuery<'a> {
         id: PartitionId,
         only: Option<Name>,
     ) -> Result<Explanation, Status> {
+        let now_ms = self.reader.coordinator().now_ms();
         self.ask(move |state, visible| {
             let cluster =
                 ClusterView::around(state, &id.network).map_err(|error| contradiction(&error))?;
-            let mut explained = explain(&cluster, &BalancePolicy::of(state.settings()), &id)
+            let now_ms = now_ms.max(state.time_ms());
+            let joiners = || balancer::joiners(state, now_ms);
+            let may_name = |worker: &Name| visible.may_read(&Key::worker(worker));
+            let inquiry =
+                Inquiry { view: &cluster, now_ms, joiners: &joiners, may_name: &may_name };
+            let explained = explain_with_reason(state, &id, only.as_ref(), inquiry)
                 .ok_or_else(|| missing("partition", &why_absent(state, &id)))?;
-            explained.leaving = releasing_owner(state, &id);
-            if let Some(only) = only {
-                let Some(worker) = state.worker(&only) else {
-                    return Err(missing("worker", &format!("there is no worker {only}")));
-                };
-                explained.others.retain(|other| other.worker == only);
-                // The view leaves out workers that are down.
-                if worker.session.is_none() {
-                    let verdict = Verdict::Blocked(Obstacle::NotActive);
-                    explained.others.push(Alternative { worker: only, verdict });
-                }
+            if let Some(only) = only.filter(|only| state.worker(only).is_none()) {
+                return Err(missing("worker", &format!("there is no worker {only}")));
             }
-            explained.others.retain(|other| visible.may_read(&Key::worker(&other.worker)));
             Ok(explained)
         })
         .await
@@ -134,18 +130,6 @@ pub(crate) fn hide_unreadable(plan: &mut Plan, visible: &Visible) {
     plan.waves.retain(|wave| !wave.is_empty());
     for standing in [&mut plan.before, &mut plan.after] {
         standing.workers.retain(|it| visible.may_read(&Key::worker(&it.worker)));
-    }
-}
-
-/// Returns the owner of a partition that is being released, or waits for its target.
-fn releasing_owner(state: &State, id: &PartitionId) -> Option<Name> {
-    match &state.get(&Key::partition(id))?.value {
-        Record::Partition(partition)
-            if partition.state == PartitionState::Releasing || partition.target.is_some() =>
-        {
-            partition.owner.as_ref().map(|owner| owner.worker.clone())
-        }
-        _ => None,
     }
 }
 

@@ -2,12 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_core::{Name, State, WorkerState, registry::plan::Plan};
+use quorate_core::{Name, Settings, State, WorkerState, registry::plan::Plan};
 
 use super::rebalance::{Draft, rebalance_with};
 use crate::cluster::{
     holds::Holds, placement::fair_share::FairShare, policy::BalancePolicy, view::ClusterView,
 };
+
+/// A worker above this share of the fair load is hot: the cooldown of its partitions is cut short.
+pub const HOT_PPM: u64 = 2_000_000;
 
 /// What restrains a plan, other than the policy and cooldowns.
 #[derive(Debug, Clone, Copy)]
@@ -87,7 +90,7 @@ pub fn rebalance_under(
 }
 
 /// Like [`rebalance_with`], for a view that has its ties.
-fn restrained_plan(
+pub(crate) fn restrained_plan(
     view: &mut ClusterView,
     policy: &BalancePolicy,
     restraints: Restraints<'_>,
@@ -121,6 +124,13 @@ pub fn relative_loads(view: &ClusterView) -> BTreeMap<Name, u64> {
         }
     }
     loads
+}
+
+/// Returns whether a [relative load](relative_loads) is within the tolerance of balancing.
+#[must_use]
+pub fn is_tolerated(settings: &Settings, load_ppm: u64) -> bool {
+    (1_000_000 - settings.balance_below_ppm..=1_000_000 + settings.balance_above_ppm)
+        .contains(&load_ppm)
 }
 
 /// Returns those of `workers` in whose fleets no partition has a reported load.

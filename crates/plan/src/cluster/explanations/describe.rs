@@ -3,27 +3,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
-    Key, Name, OwnerState, Partition, PartitionId, PartitionState, Replicas, State, Worker,
+    Key, Name, Partition, PartitionId, PartitionState, State, Worker,
     dataflow::definition::OwnershipOptions,
     internal::{
-        needs::holding_of,
         policy::{
-            PROBATION_CRASHES, PartitionFacts, Purpose, is_served, of_partitions, ownership_options,
+            PROBATION_CRASHES, PartitionFacts, active, is_served, of_partition, of_partitions,
+            ownership_options,
         },
-        replicas::{self, is_replicated, promotable},
-        status,
-        timing::{AVOID_MS, MEMORY_MS, PATIENCE_MS, WAIT_MS_MAX},
+        replicas,
+        timing::{AVOID_MS, MEMORY_MS, PATIENCE_MS},
         unsettled,
     },
 };
 
-use super::unowned::{Missing, Unowned};
+use super::reasons::{Reason, Reasons, moving::unsaved};
 use crate::cluster::{
-    holds::{Cause, Held, Holds},
-    moves::{
-        gate::Blocked,
-        operations::{Operation, Step, may_have_operations, operations},
-    },
+    holds::Holds,
+    moves::operations::{Operation, may_have_operations, operations},
     view::ClusterView,
 };
 
@@ -43,139 +39,91 @@ pub struct DescribedHold {
     pub text: String,
 }
 
-/// Describes the holds of the partitions that `wanted` selects, in the order of their ids.
+/// Describes the holds of the partitions that `wanted` selects, in the order of their ids. A partition's
+/// [reason](super::reasons) comes first, if it is a hold.
 #[must_use]
 pub fn describe_holds(
     state: &State,
     now_ms: u64,
     wanted: impl Fn(&PartitionId) -> bool,
 ) -> Vec<DescribedHold> {
-    let (holds, mut options, mut all) = (Holds::of(state, now_ms), BTreeMap::new(), Vec::new());
-    let view = may_have_operations(state).then(|| ClusterView::of(state).ok()).flatten();
-    let operations = view.map(|it| operations(&it, state, now_ms)).unwrap_or_default();
-    let mut options_of = |id: &PartitionId| {
-        let known = options.entry(id.network.clone());
-        known.or_insert_with(|| ownership_options(state, &id.network)).clone()
-    };
-    let mut add = |id: &PartitionId, effect: Effect<'_>| {
-        all.extend(effect.map(|(policy, worker, until_ms, text)| DescribedHold {
-            partition: id.clone(),
-            policy,
-            worker: worker.cloned(),
-            until_ms,
-            text,
-        }));
-    };
+    let mut reasons = Reasons::of(state, now_ms, wanted_operations(state, now_ms, &wanted));
 
-    // Of each partition, the hold that decides comes first.
-    let records: Vec<_> = of_partitions(state).filter(|(id, _)| wanted(id)).collect();
-    for (id, record) in &records {
-        add(id, held(&holds, id, record));
-        add(id, state.partition(id).and_then(|it| deadline(it, record, &options_of(id))));
-    }
-    let mut unowned = None;
-    for (key, _, partition) in unsettled::<Partition>(state) {
-        let Some(id) = key.as_partition().filter(&wanted) else { continue };
-        add(&id, revoked(state, &id, partition));
-        if partition.state == PartitionState::Unassigned {
-            add(&id, missing(unowned.get_or_insert_with(|| Unowned::of(state)), &id));
+    let unsettled = unsettled::<Partition>(state).filter_map(|(key, ..)| key.as_partition());
+    let remembered = of_partitions(state).map(|(id, _)| id);
+    let in_operation = reasons.in_operation().cloned();
+    let ids: BTreeSet<PartitionId> =
+        unsettled.chain(remembered).chain(in_operation).filter(&wanted).collect();
+
+    let mut options = BTreeMap::new();
+    let mut all = Vec::new();
+    for id in ids {
+        let mut waits = reasons.waits(&id);
+        waits.extend(unsaved(state, &id).filter(|unsaved| !waits.contains(unsaved)));
+        all.extend(waits.into_iter().filter_map(|reason| listed(&id, reason)));
+
+        let Some(record) = of_partition(state, &id) else { continue };
+        let known = options.entry(id.network.clone());
+        let options = known.or_insert_with(|| ownership_options(state, &id.network));
+        let effects = [
+            crash_loop(reasons.holds(), &id, record),
+            state.partition(&id).and_then(|partition| deadline(partition, record, options)),
+            avoided(state, &id, record),
+            without_standbys(reasons.holds(), &id, record),
+            claim(record),
+            state_loss(record),
+        ];
+        for (policy, worker, until_ms, text) in effects.into_iter().flatten() {
+            let worker = worker.cloned();
+            all.push(DescribedHold { partition: id.clone(), policy, worker, until_ms, text });
         }
     }
-    for it in operations.iter().filter(|it| wanted(&it.partition)) {
-        add(&it.partition, operation(state, it, &options_of(&it.partition)));
-    }
-    let short = operations.iter().filter(|it| matches!(it.step, Step::Needs(_)));
-    let short: BTreeSet<&PartitionId> = short.map(|it| &it.partition).collect();
-    for (id, record) in &records {
-        add(id, outdated(state, id).filter(|_| !short.contains(id)));
-        add(id, unsaved(state, id, record));
-        add(id, avoided(state, id, record));
-        add(id, without_standbys(&holds, id, record));
-        add(id, claim(record));
-        add(id, state_loss(record));
-    }
-    for (id, record) in state.all::<Replicas>().filter(|(id, _)| wanted(id)) {
-        let Some(parent) = record.parent else { continue };
-        let text = format!("its keys are in {}/{parent} until that has split", id.network);
-        add(&id, Some(("resize", None, None, text)));
-    }
-    all.extend(super::links::describe(state, &holds.links, &wanted).into_values());
+    all.extend(super::links::describe(state, &reasons.holds().links, &wanted).into_values());
     all.sort_by(|a, b| a.partition.cmp(&b.partition));
     all
 }
 
+/// Returns at least the operations of the wanted partitions. If those are all of one set, it reads no other set's partitions.
+fn wanted_operations(
+    state: &State,
+    now_ms: u64,
+    wanted: &impl Fn(&PartitionId) -> bool,
+) -> Vec<Operation> {
+    if !may_have_operations(state) {
+        return Vec::new();
+    }
+
+    // A shard that has yet to split is in neither list, but its children are unsettled.
+    let unsettled = unsettled::<Partition>(state).filter_map(|(key, ..)| key.as_partition());
+    let parent = |id: &PartitionId| Some(id.sibling(replicas::of_partition(state, id)?.parent?));
+    let unsettled = unsettled.flat_map(|id| parent(&id).into_iter().chain([id]));
+    let ids = unsettled.chain(active(state).map(|(id, _)| id.clone()));
+    let networks: BTreeSet<Name> = ids.filter(wanted).map(|id| id.network).collect();
+    let view = match networks.first() {
+        None => return Vec::new(),
+        Some(network) if networks.len() == 1 => ClusterView::around(state, network),
+        Some(_) => ClusterView::of(state),
+    };
+    view.map(|view| operations(&view, state, now_ms)).unwrap_or_default()
+}
+
 type Effect<'a> = Option<(&'static str, Option<&'a Name>, Option<u64>, String)>;
 
-fn held<'a>(holds: &'a Holds, id: &PartitionId, record: &'a PartitionFacts) -> Effect<'a> {
-    let died = format!("{} owners in a row died with it", record.crashes);
-    let Some(&Held { cause, until_ms }) = holds.held.get(id) else {
-        let worker = holds.probation.get(id);
-        let place = worker.map(|it| format!("; it is on probation, alone on worker {it}"));
-        let is_described = worker.is_some() || holds.crash_loops.contains_key(id);
-        return is_described
-            .then(|| ("crash_loop", worker, None, died + &place.unwrap_or_default()));
-    };
-    let last = record.former.last().map(|it| &it.worker);
-    let (policy, worker, text) = match cause {
-        Cause::RestartGrace => {
-            ("restart_grace", last, format!("it waits for worker {} to restart", last?))
-        }
-        Cause::CrashLoop => {
-            ("crash_loop", None, format!("{died}; it waits for a worker to restart"))
-        }
-        Cause::MassLoss => {
-            ("mass_loss", last, "most of its fleet was lost, and the survivors take no more".into())
-        }
-        Cause::Outage => ("outage", last, "its former owner may be about to return".into()),
-        Cause::Failed => {
-            let count = record.failures.count;
-            (
-                "failed",
-                None,
-                format!("{count} owners in a row gave it back; it is retried after a pause"),
-            )
-        }
-    };
-    Some((policy, worker, Some(until_ms), text))
+fn listed(id: &PartitionId, reason: Reason) -> Option<DescribedHold> {
+    let Reason { cause, text, worker, until_ms } = reason;
+    Some(DescribedHold { partition: id.clone(), policy: cause.policy()?, worker, until_ms, text })
 }
 
-fn missing(unowned: &mut Unowned<'_>, id: &PartitionId) -> Effect<'static> {
-    Some(match unowned.missing(id)? {
-        Missing::Grant(text) => ("pool", None, None, text),
-        Missing::Worker(text) | Missing::Room(text) => ("worker", None, None, text),
-    })
-}
-
-fn revoked<'a>(state: &State, id: &PartitionId, partition: &'a Partition) -> Effect<'a> {
-    let until_ms = holding_of(state, id)?.revoked_until_ms?;
-    let owner = &partition.owner.as_ref()?.worker;
-    // An owner is evicted only for what it keeps from the pool.
-    if state.required_by(id).next().is_none() {
-        let text = format!("its network has lost its grants, so worker {owner} must release it");
-        return Some(("revoked", Some(owner), None, text));
+/// Describes a crash loop that does not hold its partition back just now.
+fn crash_loop<'a>(holds: &'a Holds, id: &PartitionId, record: &PartitionFacts) -> Effect<'a> {
+    let worker = holds.probation.get(id);
+    if holds.held.contains_key(id) || worker.is_none() && !holds.crash_loops.contains_key(id) {
+        return None;
     }
-    let text = format!("its grant is revoked; worker {owner} is evicted unless it releases it");
-    Some(("revoked", Some(owner), Some(until_ms), text))
-}
-
-fn outdated<'a>(state: &'a State, id: &PartitionId) -> Effect<'a> {
-    holding_of(state, id).filter(|holding| holding.is_outdated)?;
-    let owner = &state.partition(id)?.owner.as_ref()?.worker;
-    let text = format!("its needs have changed, so worker {owner} releases it in its turn");
-    Some(("needs", Some(owner), None, text))
-}
-
-fn unsaved<'a>(state: &'a State, id: &PartitionId, record: &PartitionFacts) -> Effect<'a> {
-    let owner = &state.partition(id)?.owner.as_ref().filter(|_| record.failures.is_unsaved)?.worker;
-    let must_split = replicas::of_partition(state, id).is_some_and(|it| it.splits_into.is_some());
-    let effect = match record.moving_ms {
-        _ if record.must_release => "its removal waits until a save succeeds",
-        _ if must_split && record.may_split(state) => "its split is retried after 30 s",
-        Some(_) => "its move waits until a save succeeds",
-        None => "the balancer leaves it there for 30 s",
-    };
-    let text = format!("worker {owner} could not save it, so {effect}");
-    Some(("unsaved", Some(owner), None, text))
+    let place = worker.map(|name| format!("; it is on probation, alone on worker {name}"));
+    let text =
+        format!("{} owners in a row died with it{}", record.crashes, place.unwrap_or_default());
+    Some(("crash_loop", worker, None, text))
 }
 
 /// Describes why a partition that is served does not move to the workers that have failed with it.
@@ -196,97 +144,6 @@ fn without_standbys(holds: &Holds, id: &PartitionId, record: &PartitionFacts) ->
     let count = record.standby_crashes.count;
     let text = format!("{count} standbys in a row died with it, so it gets no new one for now");
     Some(("standby", None, Some(until_ms), text))
-}
-
-fn operation<'a>(
-    state: &'a State,
-    operation: &Operation,
-    options: &OwnershipOptions,
-) -> Effect<'a> {
-    let partition = state.partition(&operation.partition)?;
-    let owner = partition.owner.as_ref().map(|it| &it.worker);
-    let target = partition.target.as_ref();
-    let is_outdated = holding_of(state, &operation.partition).is_some_and(|it| it.is_outdated);
-    let what = match (operation.purpose, target) {
-        (Purpose::Split, _) => "its split".to_owned(),
-        (Purpose::Drain, _) => "its drain".to_owned(),
-        (Purpose::Move, Some(target)) => format!("its move to worker {target}"),
-        (Purpose::Move, None) if is_outdated => "its release for new needs".to_owned(),
-        (Purpose::Move, None) => "its move".to_owned(),
-    };
-    let status = status::of_partition(state, &operation.partition);
-    let is_loading = status.is_some_and(|it| it.state == OwnerState::Loading);
-    let in_gate = |worker, step: String| {
-        let text = format!("{what} {step}, and has a place in the gate until it is served");
-        Some(("handoff", worker, None, text))
-    };
-    match &operation.step {
-        Step::Prepare => preparation(state, operation, partition, options),
-        Step::Room => {
-            let text = "its worker is drained, and keeps serving it until another has room for it";
-            Some(("room", None, None, text.to_owned()))
-        }
-        Step::Needs(shortage) => {
-            let text = format!(
-                "it is served with its former needs until the new ones can be met: {shortage}"
-            );
-            Some(("needs", owner, None, text))
-        }
-        Step::Group(other) => {
-            let text = format!("it moves once {other} of its group is served again");
-            Some(("group", None, Some(operation.since_ms.saturating_add(WAIT_MS_MAX)), text))
-        }
-        Step::Probe => {
-            let text = format!(
-                "{what} waits at the gate, which admits one partition at a time until one succeeds after the recent failures"
-            );
-            Some(("gate", target, None, text))
-        }
-        Step::Gate(Blocked { is_closed: true, by, .. }) => {
-            let text = format!(
-                "{what} waits at the gate, which is closed until {by} is served or resumed"
-            );
-            Some(("gate", target, None, text))
-        }
-        Step::Gate(Blocked { used, width, by, .. }) => {
-            let text = format!(
-                "{what} waits at the gate behind {by}; unserved by moves and drains: {used}, present limit: {width}"
-            );
-            Some(("gate", target, None, text))
-        }
-        Step::Cancel | Step::Release => None,
-        Step::Save if is_loading => {
-            in_gate(owner, format!("waits for worker {} to finish or give up its load", owner?))
-        }
-        Step::Save => in_gate(owner, format!("waits for worker {} to save it", owner?)),
-        Step::Grant => in_gate(target, "waits for the next owner".to_owned()),
-        Step::Load => in_gate(owner, format!("waits for worker {} to load it", owner?)),
-    }
-}
-
-fn preparation<'a>(
-    state: &State,
-    operation: &Operation,
-    partition: &'a Partition,
-    options: &OwnershipOptions,
-) -> Effect<'a> {
-    let target = partition.target.as_ref();
-    let ready = promotable(state, &operation.partition);
-    if !is_replicated(state, partition, options) {
-        let who = target.map_or("a successor".to_owned(), |name| format!("worker {name}"));
-        let until_ms = operation.since_ms.saturating_add(options.warm_up_ms?);
-        let text = format!("it moves once {who} is ready");
-        return (state.time_ms() < until_ms).then_some(("warm_up", target, Some(until_ms), text));
-    }
-    let text = match target.filter(|_| operation.purpose == Purpose::Move) {
-        Some(it) if !ready.contains(&it) => {
-            format!("it moves once worker {it} has caught up as its standby")
-        }
-        None if ready.is_empty() => "it moves once a standby is ready to take over".to_owned(),
-        // It waits after a failed save, which has a description of its own.
-        _ => return None,
-    };
-    Some(("standby", target, None, text))
 }
 
 fn deadline<'a>(

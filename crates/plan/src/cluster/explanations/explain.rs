@@ -1,12 +1,16 @@
 //! Explanations of a partition's placement, and what-if plans for a lost worker.
 
 use quorate_core::{
-    Name, PartitionId,
-    registry::plan::{Alternative, Explanation, Plan, Verdict},
+    Name, PartitionId, PartitionState, State, WorkerState,
+    registry::plan::{Alternative, Explanation, Obstacle, PlacementReason, Plan, Verdict},
 };
 
-use super::risks::plan_without;
+use super::{
+    reasons::{Inquiry, Reasons, workers::is_own},
+    risks::plan_without,
+};
 use crate::cluster::{
+    moves::operations::{may_have_operations, operations},
     placement::{
         fair_share::{FAIR_PPM, FairShare},
         usage::Usage,
@@ -15,8 +19,52 @@ use crate::cluster::{
     view::ClusterView,
 };
 
+/// Explains a partition for an operator: its reason, and then the other workers of its set or network, or `only` that one.
+/// Returns `None` if the view has no such partition.
+#[must_use]
+pub fn explain_with_reason(
+    state: &State,
+    id: &PartitionId,
+    only: Option<&Name>,
+    inquiry: Inquiry<'_>,
+) -> Option<Explanation> {
+    let mut explained = explain(inquiry.view, &BalancePolicy::of(state.settings()), id)?;
+    let partition = state.partition(id)?;
+    if partition.state == PartitionState::Releasing || partition.target.is_some() {
+        explained.leaving = partition.owner.as_ref().map(|owner| owner.worker.clone());
+    }
+
+    // The view leaves out workers that are down.
+    if let Some(worker) = only.filter(|name| inquiry.view.worker(name).is_none()) {
+        let verdict = Verdict::Blocked(Obstacle::Down);
+        explained.others.push(Alternative { worker: worker.clone(), verdict });
+    }
+    explained.others.retain(|Alternative { worker: name, .. }| {
+        let is_wanted = match only {
+            Some(only) => name == only,
+            None => state.worker(name).is_some_and(|worker| is_own(state, id, partition, worker)),
+        };
+        is_wanted && (inquiry.may_name)(name)
+    });
+
+    let now_ms = inquiry.now_ms.max(state.time_ms());
+    let operations = match may_have_operations(state) {
+        true => operations(inquiry.view, state, now_ms),
+        false => Vec::new(),
+    };
+    let reason = Reasons::of(state, now_ms, operations).reason(id, inquiry);
+    explained.reason = reason.map(|reason| PlacementReason {
+        cause: reason.cause.as_str().to_owned(),
+        text: reason.text,
+        worker: reason.worker,
+        until_ms: reason.until_ms,
+        left_ms: reason.until_ms.map(|until_ms| until_ms.saturating_sub(now_ms)),
+    });
+    Some(explained)
+}
+
 /// Explains a partition's placement by comparing all other workers. Returns `None` if there is no
-/// such partition. The result's `leaving` is always `None`.
+/// such partition. The result's `leaving` and `reason` are always `None`.
 #[must_use]
 pub fn explain(
     view: &ClusterView,
@@ -45,6 +93,7 @@ pub fn explain(
         partition: id.clone(),
         worker: home.map(|worker| view.workers()[worker as usize].name.clone()),
         leaving: None,
+        reason: None,
         traffic: home.map_or(0, |worker| usage.traffic(partition, worker)),
         load_ppm: home.map_or(0, |worker| usage.relative_loads()[worker as usize]),
         fair_ppm: FAIR_PPM,
@@ -74,6 +123,11 @@ fn verdict(
     partition: u32,
     worker: u32,
 ) -> Verdict {
+    match usage.view.workers()[worker as usize].state {
+        WorkerState::Down => return Verdict::Blocked(Obstacle::Down),
+        WorkerState::Draining => return Verdict::Blocked(Obstacle::Draining),
+        _ => {}
+    }
     if let Some(blocked) = usage.blocked(partition, worker) {
         return Verdict::Blocked(blocked);
     }

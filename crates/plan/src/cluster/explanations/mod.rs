@@ -4,6 +4,6 @@
 pub(crate) mod describe;
 pub(crate) mod explain;
 mod links;
+pub(crate) mod reasons;
 pub(crate) mod rejected;
 pub(crate) mod risks;
-pub(crate) mod unowned;

@@ -179,6 +179,13 @@ impl<'a> Gate<'a> {
         self.index.position(&id.network).is_some()
     }
 
+    /// Returns the partitions whose failed handoffs close the gate for a move of `id`. Empty if it is open.
+    pub(crate) fn closers(&self, id: &PartitionId) -> Vec<PartitionId> {
+        let closed = self.window(id, Purpose::Move).filter(|window| window.is_closed());
+        let failed = closed.into_iter().flat_map(|window| &window.failed.partitions);
+        failed.map(|(_, closer)| closer.clone()).collect()
+    }
+
     pub(crate) fn room(&mut self) -> &mut Room<'a> {
         self.room.get_or_insert_with(|| Room::of(self.state))
     }

@@ -144,6 +144,13 @@ impl FleetViews {
     }
 }
 
+impl FleetViews {
+    /// Takes a view that counts moving partitions at their targets.
+    pub(crate) fn of_view(cluster: ClusterView) -> Self {
+        Self { cluster, fleets: BTreeMap::new() }
+    }
+}
+
 impl Part {
     fn new(cluster: &ClusterView, mut members: Vec<u32>, workers: &[&WorkerSpec]) -> Self {
         members.sort_unstable();

@@ -105,7 +105,8 @@ fn without_a_worker_nothing_is_hoarded_and_nothing_is_preempted() {
     cluster.expire(worker.session);
     cluster.run(5);
     assert!(cluster.runs(&job));
-    assert_eq!(cluster.hold("ingest/t0"), ("worker", "no worker accepts partitions".to_owned()));
+    let text = "the only worker that could run it, ingest.w0, is down";
+    assert_eq!(cluster.hold("ingest/t0"), ("worker", text.to_owned()));
     let waits = describe_waits(&cluster.state, &name("p"), cluster.state.time_ms());
     assert_eq!(waits.values().map(|wait| wait.reason).collect::<Vec<_>>(), ["no_worker"; 2]);
     cluster.assert_at_rest();

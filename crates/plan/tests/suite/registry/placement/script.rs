@@ -501,7 +501,7 @@ fn what_speaks_against_a_worker_is_said() {
     };
     assert_eq!(why(0, "b"), "the worker lacks label zone=x");
     assert_eq!(why(1, "c"), "the worker is short of 10 cpu");
-    assert_eq!(why(1, "d"), "the worker accepts no partitions");
+    assert_eq!(why(1, "d"), "the worker is drained");
     assert_eq!(why(1, "a"), "there");
     // 90 of 220 are needed: a fair share is 40.9% of a capacity, so 60% is 147% of it. The tolerance is 5%.
     assert_eq!(why(1, "b"), "12 1466669 416669", "3 steps away at 4 bytes per second");
