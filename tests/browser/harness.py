@@ -106,12 +106,20 @@ class Cluster:
 
     def call(self, path: str, body: dict) -> dict:
         """Calls the HTTP API as the administrator."""
-        request = urllib.request.Request(f"{self.page}v1/{path}", json.dumps(body).encode())
+        return self.post(f"{self.page}v1/{path}", body)
+
+    def call_etcd(self, path: str, body: dict) -> dict:
+        """Calls etcd's JSON gateway as the administrator."""
+        address = self.ready["endpoints"][0].rpartition("//")[2]
+        return self.post(f"{'https' if self.tls else 'http'}://{address}/v3/{path}", body)
+
+    def post(self, url: str, body: dict) -> dict:
+        request = urllib.request.Request(url, json.dumps(body).encode())
         try:
             with urllib.request.urlopen(request, timeout=PATIENCE_S, context=self.context) as found:
                 return json.load(found)
         except urllib.error.HTTPError as error:
-            raise AssertionError(f"{path}: {error.read().decode()}") from None
+            raise AssertionError(f"{url}: {error.read().decode()}") from None
 
     def account(self, name: str, *permissions: str) -> str:
         """Creates an account, and returns its token."""

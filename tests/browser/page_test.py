@@ -8,7 +8,7 @@ those that destroy it are named to run last.
 """
 
 import argparse
-import concurrent.futures
+import base64
 import contextlib
 import json
 import os
@@ -122,6 +122,9 @@ class Views:
         cluster = cls.cluster = Cluster(cls.binary, tls=cls.tls)
         cls.addClassCleanup(cluster.stop)
         cluster.run("settings", "set", "load_report_interval_ms", "200")
+        # Before the networks, so that their writes bury these.
+        for key, value in (("quiet", "one"), ("quiet", "two"), ("quieter", "three")):
+            cls.buried = cluster.call("store/put", {"key": key, "value": value, "context": {"label": "deployer"}})["revision"]
         cluster.start_worker("shop", "orders", "billing", "light")
         rejects = {"reject": [2, 3], "reason": MARKUP}
         slow = {"check": rejects, "store": {"delay_ms": 250}}
@@ -242,12 +245,12 @@ class Views:
         self.shows("No lock is held")
 
     def test_a_lock_of_an_etcd_client_has_its_name(self) -> None:
-        session = self.cluster.call("session/open", {"ttl_ms": 600_000})["session"]
-        self.cluster.call("store/put", {"key": "locks/primary/3345151aecdb43e4", "session": session})
+        lease = self.cluster.call_etcd("lease/grant", {"TTL": 600})["ID"]
+        self.addCleanup(self.cluster.call_etcd, "lease/revoke", {"ID": lease})
+        self.cluster.call_etcd("lock/lock", {"name": base64.b64encode(b"locks/primary").decode(), "lease": lease})
         for _ in self.each_page():
             self.show("locks")
-            self.shows("^locks/primary ", "tbody")
-        self.cluster.call("session/close", {"session": session})
+            self.shows("^locks/primary holds it ", "tbody")
 
     def test_v_a_list_of_several_pages_is_joined(self) -> None:
         keys = [f"paged/{at}" for at in range(3)]
@@ -345,12 +348,9 @@ class Plain(Views, unittest.TestCase):
 
     def test_v_the_history_of_a_key_outlasts_other_changes(self) -> None:
         self.page = self.cluster.page
-        for value in ("one", "two"):
-            self.cluster.run("--label", "deployer", "kv", "put", "quiet", value)
-        self.put("quieter", "three")
-        # More than the page History goes back by default.
-        with concurrent.futures.ThreadPoolExecutor(32) as pool:
-            list(pool.map(lambda number: self.put("loud", str(number)), range(1_001)))
+        # The page History goes back 1,000 revisions by default.
+        while self.cluster.call("cluster/status", {})["revision"] <= self.buried + 1_000:
+            self.put("loud", "v")
         self.show("history?prefix=quiet")
         self.shows("quieter three .* quiet two deployer .* quiet one deployer$", "tbody")
         self.click("tbody tr:last-child a")
