@@ -7,7 +7,7 @@ import { keyBytes } from "./store.js";
 import { Table } from "./table.js";
 
 /**
- * @typedef {{ id: string, ttl_ms: number, label: string, account: string, job: object | null }} Session
+ * @typedef {{ id: string, ttl_ms: number, label: string, account: string, job: { user: string, host: string, program: string } | null }} Session
  * @typedef {{ lock?: string, lock_base64?: string, position: number, token: number, queued_ms: number | null, session: Session | null }} Contender
  */
 
@@ -18,7 +18,8 @@ import { Table } from "./table.js";
  */
 const clientColumns = (sessionOf) => [
   { name: "Label", value: (row) => sessionOf(row)?.label },
-  { name: "Program", value: (row) => jobText(sessionOf(row)?.job), isOptional: true },
+  { name: "Host", value: (row) => jobText({ ...sessionOf(row)?.job, program: "" }), isOptional: true },
+  { name: "Program", value: (row) => sessionOf(row)?.job?.program, isOptional: true },
   { name: "Account", value: (row) => sessionOf(row)?.account, isOptional: true },
 ];
 
