@@ -29,9 +29,10 @@ impl Look {
 
     fn of(link: &Link, now_ms: u64) -> Self {
         match link.state() {
+            // A link that is down counts as broken, however often it has come back.
+            LinkState::Broken => Self::Broken,
             _ if link.is_flapping(now_ms) => Self::Flapping,
             LinkState::Up => Self::Up,
-            LinkState::Broken => Self::Broken,
             _ => Self::Unknown,
         }
     }
@@ -140,8 +141,11 @@ fn list<'a>(links: impl Iterator<Item = (&'a LinkId, &'a Link, Look)>, now_ms: u
             (LinkState::Broken, Some(error)) => error.to_owned(),
             (_, Some(error)) => format!("the receiver reports: {error}"),
         };
-        let (state, age) =
-            (look.mark_and_word().1.to_owned(), age(now_ms.saturating_sub(link.since_ms)));
+        let mut state = look.mark_and_word().1.to_owned();
+        if look == Look::Broken && link.is_flapping(now_ms) {
+            state += ", flapping";
+        }
+        let age = age(now_ms.saturating_sub(link.since_ms));
         table.push(vec![
             id.from.to_string(),
             id.to.to_string(),
@@ -191,6 +195,18 @@ mod tests {
              a     b   broken   3 min            2  refused\n\
              b     c   unknown  3 min            2\n"
         );
+    }
+
+    #[test]
+    fn a_flapping_link_counts_as_broken_while_it_is_down() {
+        let [mut up, mut down] = [LinkState::Up, LinkState::Broken].map(link);
+        up.breaks = 3;
+        down.breaks = 3;
+        let all = [("a", "b", &down), ("b", "a", &up)];
+        let links = all.map(|(from, to, it)| (LinkId::new(name(from), name(to)), it)).into();
+        let text = matrix(&links, false, 0);
+        assert!(text.contains("1 flapping (~), 1 broken (X)"), "{text}");
+        assert!(text.contains("a     b   broken, flapping"), "{text}");
     }
 
     #[test]
