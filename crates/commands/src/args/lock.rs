@@ -33,9 +33,9 @@ pub(crate) struct Lock {
 #[derive(Debug, Args)]
 #[command(after_help = LIST_EXAMPLES)]
 pub(crate) struct Locks {
-    /// Show only this lock, by the name that `quorate lock` takes [default: all locks and elections]
-    #[arg(value_name = "NAME", value_parser = values::name, conflicts_with = "prefix")]
-    pub(crate) name: Option<Name>,
+    /// Show only this lock, such as backup or lock/backup [default: all locks and elections]
+    #[arg(value_name = "NAME", conflicts_with = "prefix")]
+    pub(crate) name: Option<String>,
     /// Show only the locks whose keys begin with this prefix
     #[arg(long, value_name = "PREFIX")]
     pub(crate) prefix: Option<String>,

@@ -26,7 +26,7 @@ pub(super) async fn run(context: &Context, args: Args) -> Result<ExitCode> {
     let client = context.client_for(job_of(Path::new(&args.command[0])))?;
     let what = format!("lock {}", args.name);
     let label = match context.global.label.as_str() {
-        DEFAULT_LABEL => &what,
+        DEFAULT_LABEL | "" => &what,
         given => given,
     };
     let options = SessionOptions { label: Some(label.to_owned()), ..SessionOptions::new(args.ttl) };
@@ -70,6 +70,8 @@ pub(super) async fn run(context: &Context, args: Args) -> Result<ExitCode> {
 /// Lists the holders and waiters of locks and elections.
 pub(super) async fn list(context: &Context, args: Locks) -> Result<()> {
     let prefix = match &args.name {
+        // A name has no slash, so this is a lock as the list shows it.
+        Some(shown) if shown.contains('/') => format!("{}/", shown.trim_end_matches('/')),
         Some(name) => format!("{LOCKS}{name}/"),
         None => args.prefix.unwrap_or_default(),
     };

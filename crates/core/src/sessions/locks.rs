@@ -7,7 +7,8 @@
 //! | Quorate's | `LOCK/SESSION/NUMBER` | older keys of that form |
 //! | etcd's | `LOCK/LEASE`, in hexadecimal | all older keys below `LOCK/` |
 //!
-//! `LOCK` can be any prefix, so the search starts from the keys that sessions hold, and never visits all keys.
+//! `LOCK` can be any prefix. A search for all locks therefore starts from the keys that sessions hold, so that it does not visit
+//! all keys. A search below a prefix reads only the keys there.
 
 use std::collections::BTreeMap;
 
@@ -52,15 +53,11 @@ pub struct Contender {
 #[must_use]
 pub fn contenders(state: &State, prefix: &Bytes) -> Vec<Contender> {
     let mut queues = BTreeMap::<_, Vec<Contender>>::new();
-    for (session, _) in state.sessions_after(None) {
-        let Some(held) = state.bound_to(session) else { continue };
-        let is_within = |key: &&Key| key.kind == Kind::Entry && key.bytes.starts_with(prefix);
-        for key in held.range(Key::entry(prefix.clone())..).take_while(is_within) {
-            if let Some(found) = contender(state, session, key)
-                && found.queue.starts_with(prefix)
-            {
-                queues.entry((found.queue.clone(), found.recipe)).or_default().push(found);
-            }
+    for (session, key) in bound_entries(state, prefix) {
+        if let Some(found) = contender(state, session, &key)
+            && found.queue.starts_with(prefix)
+        {
+            queues.entry((found.queue.clone(), found.recipe)).or_default().push(found);
         }
     }
 
@@ -78,6 +75,23 @@ pub fn contenders(state: &State, prefix: &Bytes) -> Vec<Contender> {
         }
     }
     queues.into_values().flatten().collect()
+}
+
+/// Returns the entries below `prefix` that are bound to a session.
+fn bound_entries(state: &State, prefix: &Bytes) -> Vec<(SessionId, Key)> {
+    if !prefix.is_empty() {
+        let range = KeyRange::Prefix(Kind::Entry, prefix.clone());
+        let entries = state.range(&range);
+        return entries.filter_map(|(key, it)| Some((it.value.session()?, key.clone()))).collect();
+    }
+
+    let mut bound = Vec::new();
+    for (session, _) in state.sessions_after(None) {
+        let Some(held) = state.bound_to(session) else { continue };
+        let entries = held.range(Key::entry("")..).take_while(|key| key.kind == Kind::Entry);
+        bound.extend(entries.map(|key| (session, key.clone())));
+    }
+    bound
 }
 
 /// Returns the contender, without its position, if a key ends in the id of the session that holds it.

@@ -80,6 +80,7 @@ fn the_queue_is_kept(cluster: &Cluster) {
 
 fn the_holder_and_the_waiter_are_listed(cluster: &Cluster) {
     let rows = cluster.json(&["locks", "c"]);
+    assert_eq!(cluster.json(&["locks", "lock/c"]), rows);
     let shown = |row: &Value| ["position", "program", "label"].map(|name| row[name].to_string());
     let shown: Vec<_> = rows.iter().map(|row| shown(row).join(" ")).collect();
     assert_eq!(shown, [r#"0 "sh" "lock c""#, r#"1 "echo" "nightly""#]);

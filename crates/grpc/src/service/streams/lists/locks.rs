@@ -29,7 +29,7 @@ impl List for v1::ListLocksRequest {
     }
 
     fn also_visits(&self) -> Option<KeyRange> {
-        Some(KeyRange::all(Kind::Session))
+        self.prefix.is_empty().then(|| KeyRange::all(Kind::Session))
     }
 
     fn read(&self, state: &State, header: Header, pager: &mut Pager) -> Outcome<Self> {

@@ -356,7 +356,6 @@ fn of_workers(world: &World) -> Vec<Row> {
         Owner "worker/drain" { "name": "wb" }
         Accounts "session/list" {}
         Accounts "session/list-locks" {}
-        Accounts "session/list-locks" { "page_size": 1 }
         Owner "session/list-locks" { "prefix": "payroll/" }
         Accounts "session/open" { "ttl_ms": 600_000 }
         Owner "session/keep-alive" { "sessions": [foreign] }

@@ -91,7 +91,7 @@ impl Caller {
             ("worker/register", json!({ "name": worker, "session": session, "address": "a:1" })),
             ("store/put", json!({ "key": format!("{name}/key"), "value": content })),
             ("store/put", json!({ "key": format!("networks/{name}/state/k"), "value": content })),
-            ("store/put", json!({ "key": format!("{name}/lock/{session}/0"), "session": session })),
+            ("store/put", json!({ "key": format!("{name}/job/{session}/0"), "session": session })),
             ("resource/put-pool", json!({ "name": name, "pool": pool })),
             ("partition/create-shard-set", json!({ "name": format!("{name}-set"), "count": 2 })),
             ("network/apply", json!({ "name": name, "spec": spec(content) })),
