@@ -60,7 +60,7 @@ class Cluster:
         self.certificates = self.folder / "dev" / "certificates"
         self.children: list[subprocess.Popen] = []
         self.restarted: list[subprocess.Popen] = []  # coordinators, which are stopped after all workers
-        command = [binary, "--output", "json", "dev", "--processes", "--base-port", "0"]
+        command = [binary, "--output", "json", "dev", "--processes", "--etcd", "--base-port", "0"]
         command += ["--dir", str(self.folder / "dev")]
         output = self.folder / "dev.out"
         with output.open("w") as file:
