@@ -50,9 +50,14 @@ pub struct Room<'a> {
     arrivals: BTreeMap<Name, Arrivals>,
     /// By network, once one of its grouped partitions was checked.
     groups: BTreeMap<Name, Groups>,
-    active: OnceCell<Vec<(Name, &'a Worker)>>,
+    /// The active workers of each set, and under `None` those of the whole cluster. Each list is read on first use.
+    active: BTreeMap<Option<Name>, OnceCell<Candidates<'a>>>,
+    /// Active workers that are treated as drained.
+    drained: &'a [Name],
     declarers: OnceCell<Declarers<'a>>,
 }
+
+type Candidates<'a> = Vec<(Name, &'a Worker)>;
 
 #[derive(Debug, Clone, Default)]
 struct Arrivals {
@@ -75,6 +80,8 @@ struct Seeker<'a> {
     id: PartitionId,
     partition: &'a Partition,
     network: Option<&'a Network>,
+    /// Its set, if that is a record. Only the workers of that set can take it.
+    set: Option<Name>,
     /// The other members of its groups, each with a worker that it is on or moves to.
     rivals: Vec<(PartitionId, Name)>,
     needs_zone: bool,
@@ -106,7 +113,8 @@ impl<'a> Room<'a> {
             reserved: BTreeMap::new(),
             arrivals: BTreeMap::new(),
             groups: BTreeMap::new(),
-            active: OnceCell::new(),
+            active: BTreeMap::new(),
+            drained: &[],
             declarers: OnceCell::new(),
         };
         room.reserve_targets(|partition| partition.state != PartitionState::Assigned);
@@ -254,8 +262,12 @@ impl<'a> Room<'a> {
         let state = self.state;
         let partition: &Partition = state.partition(id)?;
         let network = state.value::<Network>(&Key::network(&id.network));
+        let is_of_set = network.is_none() && state.get(&Key::set(&id.network)).is_some();
+        let set = is_of_set.then(|| id.network.clone());
+        self.active.entry(set.clone()).or_default();
+
         let mut seeker =
-            Seeker { id: id.clone(), partition, network, rivals: Vec::new(), needs_zone: false };
+            Seeker { id: id.clone(), partition, network, set, rivals: Vec::new(), needs_zone: false };
         if partition.apart.is_empty() {
             return Some(seeker);
         }
@@ -276,9 +288,13 @@ impl<'a> Room<'a> {
 
     /// Returns the active workers that have room, except the owner.
     fn fitting(&self, seeker: &Seeker<'_>) -> impl Iterator<Item = &Name> {
-        let active = self.active.get_or_init(|| {
-            let all = self.state.live_workers();
-            all.filter(|(_, worker)| worker.state == WorkerState::Active).collect()
+        let is_active = |(name, worker): &(Name, &Worker)| {
+            worker.state == WorkerState::Active && !self.drained.contains(name)
+        };
+        let state = self.state;
+        let active = self.active[&seeker.set].get_or_init(|| match &seeker.set {
+            Some(set) => state.live_workers_of(set).filter(is_active).collect(),
+            None => state.live_workers().filter(is_active).collect(),
         });
         let owner = seeker.partition.owner.as_ref().map(|owner| &owner.worker);
         let fitting = active.iter().filter(move |(name, worker)| {
@@ -429,11 +445,7 @@ pub fn is_protected(state: &State, partition: &Partition) -> bool {
 /// Counts the partitions that a drain of `workers` would leave with them, since no other worker has room.
 #[must_use]
 pub fn without_room(state: &State, workers: &[Name]) -> u32 {
-    let others = state
-        .live_workers()
-        .filter(|(name, worker)| worker.state == WorkerState::Active && !workers.contains(name));
-    let active = OnceCell::from(others.collect::<Vec<_>>());
-    let mut room = Room { active, ..Room::of(state) }.with_untargeted();
+    let mut room = Room { drained: workers, ..Room::of(state) }.with_untargeted();
 
     let stops = |name: &Name| state.worker(name).is_some_and(|it| has_announced_stop(state, it));
     let staying = workers.iter().filter(|name| !stops(name));
