@@ -304,8 +304,8 @@ impl Call<Range> {
         self
     }
 
-    /// Omits [`Page::count`], since counting takes the coordinator time linear in the size of the
-    /// range.
+    /// Omits [`Page::count`], which is cheap unless the caller's roles hide a part of the range. The
+    /// coordinator then visits every record to count.
     pub fn without_count(mut self) -> Self {
         self.operation.count = Some(0);
         self
@@ -480,8 +480,8 @@ impl Call<Keys> {
         self
     }
 
-    /// Omits [`KeyPage::count`], since counting takes the coordinator time linear in the size of
-    /// the range.
+    /// Omits [`KeyPage::count`], which is cheap unless the caller's roles hide a part of the range. The
+    /// coordinator then visits every record to count.
     pub fn without_count(mut self) -> Self {
         self.operation.count = Some(0);
         self

@@ -62,6 +62,15 @@ impl Visible {
         self.0.as_ref().is_none_or(|it| it.lists(state, key, state.revision()))
     }
 
+    /// Counts the records of a range that a list has. It reads them only if it may hide some.
+    #[must_use]
+    pub fn count(&self, state: &State, range: &KeyRange) -> usize {
+        if self.covers(&[range_need(range.clone())]) {
+            return state.count_in(range);
+        }
+        state.range(range).filter(|(key, _)| self.shows(state, key)).count()
+    }
+
     /// Returns whether the account may read any key that starts with `prefix`.
     #[must_use]
     pub fn reaches(&self, prefix: &str) -> bool {

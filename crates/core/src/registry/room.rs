@@ -266,8 +266,14 @@ impl<'a> Room<'a> {
         let set = is_of_set.then(|| id.network.clone());
         self.active.entry(set.clone()).or_default();
 
-        let mut seeker =
-            Seeker { id: id.clone(), partition, network, set, rivals: Vec::new(), needs_zone: false };
+        let mut seeker = Seeker {
+            id: id.clone(),
+            partition,
+            network,
+            set,
+            rivals: Vec::new(),
+            needs_zone: false,
+        };
         if partition.apart.is_empty() {
             return Some(seeker);
         }

@@ -40,6 +40,9 @@ impl Extent {
     /// Every record is returned.
     pub(crate) const ALL: Self = Self { returned: usize::MAX, visited: usize::MAX };
 
+    /// No record is read.
+    pub(crate) const NONE: Self = Self { returned: 0, visited: 0 };
+
     /// Returns the extent of one page of `limit` records. 0 means no limit.
     pub(crate) fn page(limit: u32) -> Self {
         let records = if limit == 0 { usize::MAX } else { limit as usize };

@@ -81,25 +81,25 @@ pub(crate) fn page(
         }
         return page;
     }
+    if bounds.counts_all {
+        page.count = visible.count(state, range) as u64;
+    }
+    if detail == Detail::CountOnly {
+        return page;
+    }
+
     let mut bytes = 0;
     for (key, found) in state.range(range).filter(|(key, _)| visible.shows(state, key)) {
-        if page.more && !bounds.counts_all {
-            break;
-        }
-        page.count += 1;
-        if page.more || detail == Detail::CountOnly {
-            continue;
-        }
         let first = page.records.is_empty();
         let shown = show(detail, key, found).filter(|shown| {
             bytes += bytes_of(shown);
             first || (page.records.len() < bounds.records_max && bytes <= bounds.bytes_max)
         });
-        page.more = shown.is_none();
-        page.records.extend(shown);
-    }
-    if !bounds.counts_all {
-        page.count = 0;
+        let Some(shown) = shown else {
+            page.more = true;
+            break;
+        };
+        page.records.push(shown);
     }
     page
 }

@@ -164,11 +164,7 @@ impl Query {
     fn new(request: v1::RangeRequest, bytes_max: usize) -> Result<Self, Status> {
         let range = required_range(request.selector, "selector")?;
         let counts_all = request.count_only || !request.without_count;
-        let one_page = Extent::page(request.limit);
-        let extent = Extent {
-            returned: if request.count_only { 0 } else { one_page.returned },
-            visited: if counts_all { usize::MAX } else { one_page.visited },
-        };
+        let extent = if request.count_only { Extent::NONE } else { Extent::page(request.limit) };
         let detail = match (request.count_only, request.keys_only) {
             (true, _) => Detail::CountOnly,
             (false, true) => Detail::KeysOnly,
@@ -205,7 +201,7 @@ async fn read_in_turn(
     let header = header::of_view(reader.coordinator().member_id(), &view);
     let visible = caller.identity.visible(&view.state, &needs)?;
 
-    // A count may visit millions of records, which must not block the threads of consensus.
+    // A filtered read may visit millions of records, which must not block the threads of consensus.
     let read =
         task::run_blocking(move || (query.respond(&view.state, header, &visible), turn)).await;
     read.map(|(response, _turn)| response).map_err(|_| panicked())

@@ -32,15 +32,10 @@ impl List for v1::RangeRequest {
         Some(self.limit)
     }
 
-    fn scans(&self) -> bool {
-        self.count_only || !self.without_count
-    }
-
     fn read(&self, state: &State, header: Header, pager: &mut Pager) -> Outcome<Self> {
         let range = self.range()?;
-        let count_all =
-            || state.range(&range).filter(|(key, _)| pager.visible.shows(state, key)).count();
-        let count = if self.scans() && pager.is_first() { count_all() } else { 0 };
+        let counts = (self.count_only || !self.without_count) && pager.is_first();
+        let count = if counts { pager.visible.count(state, &range) } else { 0 };
         let show = if self.keys_only { record_without_value } else { record };
         let records = match self.count_only {
             true => Vec::new(),
