@@ -2,13 +2,18 @@
 //!
 //! No setting pauses it: a conversion moves nothing, except that it repairs merged partitions.
 
+use std::collections::BTreeSet;
+
 use quorate_core::{
-    Command, Name, SetCommand, Settings, State,
+    Command, Key, Name, Network, RecordValue as _, Revision, Set, SetCommand, Settings, State,
     internal::shard_set::{self, former},
 };
 use quorate_plan::Strategies;
 
-use super::runner::{Action, ActionCount, Controller, Now, Pace, Plan};
+use super::{
+    changes,
+    runner::{Action, ActionCount, Controller, Now, Pace, Plan},
+};
 use crate::activity::{ControllerName, HoldReason};
 
 const REST_MS: u64 = 250;
@@ -16,6 +21,10 @@ const REST_MS: u64 = 250;
 /// The controller that proposes each conversion that is due.
 #[derive(Debug, Default)]
 pub(super) struct Converter {
+    /// The last revision that was read.
+    seen: Option<Revision>,
+    /// The sets whose conversion has not finished. Only a change of a set's or a network's record can add one.
+    unfinished: BTreeSet<Name>,
     due: Vec<Name>,
 }
 
@@ -33,8 +42,20 @@ impl Controller for Converter {
     }
 
     fn follow(&mut self, state: &State, _: Now) -> bool {
-        self.due = shard_set::names(state);
-        self.due.retain(|name| former::is_conversion_due(state, name));
+        match self.seen.and_then(|seen| changes::since(state, seen)) {
+            Some(changes) => {
+                for change in changes {
+                    let name = change.key.id::<Set>().or_else(|| change.key.id::<Network>());
+                    self.unfinished.extend(name);
+                }
+            }
+            None => self.unfinished.extend(shard_set::names(state)),
+        }
+        self.seen = Some(state.revision());
+        self.unfinished.retain(|name| is_unfinished(state, name));
+
+        let due = self.unfinished.iter().filter(|name| former::is_conversion_due(state, name));
+        self.due = due.cloned().collect();
         !self.due.is_empty()
     }
 
@@ -45,5 +66,13 @@ impl Controller for Converter {
             tally: ActionCount::Planned(Vec::new()),
         };
         Ok(self.due.drain(..).map(convert).collect())
+    }
+}
+
+/// Returns whether a set is still a network, or lacks the partitions of shards that were merged in one.
+fn is_unfinished(state: &State, name: &Name) -> bool {
+    match state.get(&Key::set(name)).and_then(|record| Set::of(&record.value)) {
+        Some(set) => state.partitions_in(name) < set.count,
+        None => former::find(state, name).is_some(),
     }
 }

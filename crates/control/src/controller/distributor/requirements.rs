@@ -43,15 +43,10 @@ impl Requirements {
             tried: BTreeMap::new(),
             refused: BTreeSet::new(),
         };
-        let pooled = state.pools_named().flat_map(|pool| state.networks_of(pool)).cloned();
-        let names: BTreeSet<Name> =
-            state.all::<Set>().map(|(name, _)| name).chain(pooled).collect();
-        for name in &names {
-            all.recheck_network(state, name);
+        for (name, _) in state.all::<Set>().filter(|(_, set)| set.pool.is_none()) {
+            all.recheck_network(state, &name);
         }
-        for (_, record) in state.records_of(Kind::Allocation) {
-            held_by(Some(&record.value)).iter().for_each(|id| all.recheck(state, id));
-        }
+        all.recheck_pooled(state);
         all
     }
 
@@ -62,13 +57,14 @@ impl Requirements {
             *self = Self::of(state);
             return;
         };
+        let mut has_new_rights = false;
         for change in changes {
-            // Any network may have lost or regained a pool.
-            if matches!(change.key.kind, Kind::Role | Kind::Account) {
-                *self = Self::of(state);
-                return;
-            }
+            has_new_rights |= matches!(change.key.kind, Kind::Role | Kind::Account);
             self.changed(state, &change);
+        }
+        // Any set or network that names a pool may have lost or regained it.
+        if has_new_rights {
+            self.recheck_pooled(state);
         }
         self.seen = state.revision();
         self.try_again(state);
@@ -136,6 +132,16 @@ impl Requirements {
             // The limit on changes per command may have changed.
             Kind::Setting => self.unmet.append(&mut self.refused),
             _ => {}
+        }
+    }
+
+    /// Rechecks the partitions of the sets and networks that name a pool, and those that hold an allocation.
+    fn recheck_pooled(&mut self, state: &State) {
+        for name in state.pools_named().flat_map(|pool| state.networks_of(pool)) {
+            self.recheck_network(state, name);
+        }
+        for (_, record) in state.records_of(Kind::Allocation) {
+            held_by(Some(&record.value)).iter().for_each(|id| self.recheck(state, id));
         }
     }
 

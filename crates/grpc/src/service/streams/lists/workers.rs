@@ -62,6 +62,10 @@ impl List for v1::ListCordonsRequest {
         Ok(KeyRange::all(Kind::Worker))
     }
 
+    fn is_indexed(&self) -> bool {
+        true
+    }
+
     fn read(&self, state: &State, header: Header, pager: &mut Pager) -> Outcome<Self> {
         let visible = pager.visible.clone();
         let names = cordons(state).filter(|name| visible.may_read(&Key::worker(name)));
