@@ -72,7 +72,7 @@ const readReplication = (signal) => callCoordinator("cluster/replication", { wit
 /** @param {AbortSignal} signal */
 async function isInMaintenance(signal) {
   const [setting] = await readAll("setting", { name: "maintenance", isPrefix: false }, signal);
-  return setting?.value === 1;
+  return Number(setting?.value) === 1;
 }
 
 /**
