@@ -50,6 +50,12 @@ impl<'a> Changed<'a> {
         [self.before, self.after].into_iter().flatten().filter_map(Worker::of)
     }
 
+    /// Returns whether the record of a partition with processes was deleted.
+    pub(super) fn ends_partition_of_network(&self) -> bool {
+        let before = self.before.and_then(Partition::of);
+        self.after.is_none() && before.is_some_and(|partition| !partition.processes.is_empty())
+    }
+
     /// Returns whether an account has the same roles before and after the change.
     pub(super) fn keeps_roles(&self) -> bool {
         let accounts = self.before.and_then(Account::of).zip(self.after.and_then(Account::of));

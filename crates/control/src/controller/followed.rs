@@ -174,6 +174,9 @@ impl<V: View> Followed<V> {
                 Kind::Worker => names.extend(change.workers().flat_map(sets_of)),
                 Kind::Set => names.extend(key.id::<Set>()),
                 Kind::Network => names.extend(key.id::<Network>()),
+                Kind::Partition if change.ends_partition_of_network() => {
+                    names.extend(key.as_partition().map(|id| id.network));
+                }
                 Kind::Edge => {
                     let Some(edge) = key.id::<Edge>() else { continue };
                     names.extend([edge.from.set().clone(), edge.to.set().clone()]);

@@ -121,6 +121,22 @@ fn contents<'a>(views: impl IntoIterator<Item = &'a ClusterView>) -> Vec<(String
     all
 }
 
+#[test]
+fn a_set_that_takes_the_name_of_a_deleted_network_is_not_in_the_shared_view() {
+    let mut state = empty_state();
+    accept(&mut state, &Command::RaiseLevel { to: Level::NEWEST });
+    let mut followed = Followed::<ClusterView>::default();
+    let shared = BTreeSet::from([Scope::Shared]);
+    followed.current(&state, &shared);
+
+    for step in [Step::DefineNetwork, Step::DeleteNetwork, Step::Create(2)] {
+        let command = command(&mut state, step);
+        accept(&mut state, &command);
+        followed.follow(&state);
+    }
+    assert!(followed.current(&state, &shared)[0].1.partitions().is_empty());
+}
+
 proptest! {
     #[test]
     fn followed_scopes_together_equal_a_new_view_of_the_whole_cluster(

@@ -7,6 +7,7 @@ use quorate_core::{
     Command, Key, Kind, Name, PartitionId, PartitionStatus, Replicas, Revision, Set, State,
     dataflow::definition::OwnershipOptions,
     internal::{
+        network_of_key,
         policy::{PolicyCommand, ownership_options},
         replicas::ReplicaStep,
         shard_set,
@@ -31,7 +32,7 @@ const PARTITIONS_PER_MS: u64 = 25;
 /// Times are on the leader's monotonic clock.
 #[derive(Debug, Default)]
 pub(super) struct Standbys {
-    /// The sets and networks that ask for standbys. `None` after the options of a network have changed.
+    /// The sets and networks that ask for standbys. `None` until they are read, and again if the history lacks some changes.
     networks: Option<BTreeMap<Name, OwnershipOptions>>,
     /// The others that may have standbys left. `None` means all.
     unchecked: Option<BTreeSet<Name>>,
@@ -160,21 +161,21 @@ impl Standbys {
                 planned.ledger.note(id);
                 planned.idle_until_ms = 0;
             }
-        } else if let Some(set) = key.id::<Set>() {
-            if let Some(networks) = &mut self.networks {
-                networks.remove(&set);
-                networks.extend(replicated(state, set.clone()));
-            }
-            // The set may have had a scope of its own until now, and a later set of this name must not find its ledger.
-            self.forget(&Scope::Set(set.clone()));
-            if scopes.shared_sets().contains(&set) {
+        } else if changes::is_options(key)
+            && let Some(name) = key.id::<Set>().or_else(|| network_of_key(&key.bytes))
+        {
+            // A set may have had a scope of its own until now, and a later set of this name must not find its ledger.
+            self.forget(&Scope::Set(name.clone()));
+            if key.kind != Kind::Set || scopes.shared_sets().contains(&name) {
                 self.forget(&Scope::Shared);
             }
-            if let Some(unchecked) = &mut self.unchecked {
-                unchecked.insert(set);
+            if let Some(networks) = &mut self.networks {
+                networks.remove(&name);
+                networks.extend(replicated(state, name.clone()));
             }
-        } else if changes::is_options(key) {
-            self.forget_options();
+            if let Some(unchecked) = &mut self.unchecked {
+                unchecked.insert(name);
+            }
         } else if key.kind == Kind::Worker {
             for worker in change.workers() {
                 self.forget(&scopes.of_worker(worker));

@@ -266,6 +266,10 @@ impl ClusterView {
         network: &Name,
         mut known: Vec<PartitionSpec>,
     ) -> Vec<PartitionSpec> {
+        // Since its key changed, a network may have been deleted, and a set in another scope may have taken its name.
+        if !self.selection.contains(network) {
+            return Vec::new();
+        }
         known.sort_by(|a, b| a.id.cmp(&b.id));
         let mut read = Reader::new(state, self.counted, implied).partitions_in(network);
         for spec in &mut read {

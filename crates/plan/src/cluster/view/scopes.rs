@@ -16,7 +16,7 @@ use std::{
 };
 
 use quorate_core::{
-    Edge, Key, KeyRange, Kind, Name, RecordValue, Revision, Set, State, Worker,
+    Edge, Key, KeyRange, Kind, Name, Partition, RecordValue, Revision, Set, State, Worker,
     internal::shard_set::{is_dedicated, set_of, sets_of},
 };
 
@@ -95,6 +95,7 @@ impl Scopes {
     }
 
     /// Finds the scope of one name again, after the set or network of that name, or a worker with a label for it, has changed.
+    /// The end of a network's partition also counts.
     pub fn read_set(&mut self, state: &State, name: &Name) {
         let mut workers = BTreeSet::new();
         let mut is_shared = self.connected.contains(name);
@@ -102,8 +103,9 @@ impl Scopes {
             is_shared |= !is_dedicated(worker);
             workers.insert(worker_name);
         }
-        let is_set = !workers.is_empty() || state.get(&Key::set(name)).is_some();
-        is_shared |= is_set && state.get(&Key::network(name)).is_some();
+        let has_record = state.get(&Key::set(name)).is_some();
+        let is_set = has_record || !workers.is_empty();
+        is_shared |= !has_record && is_set && is_network(state, name);
 
         if is_shared {
             self.shared.insert(name.clone());
@@ -255,4 +257,11 @@ impl ViewIndex {
         let found = self.others.iter().find(|(_, selection)| selection.contains(network));
         found.map(|(at, _)| *at)
     }
+}
+
+/// Returns whether there is a network of this name, or a partition that the workers of a deleted one have yet to release.
+fn is_network(state: &State, name: &Name) -> bool {
+    let first = state.all_in::<Partition>(name).next();
+    state.get(&Key::network(name)).is_some()
+        || first.is_some_and(|(_, partition)| !partition.processes.is_empty())
 }
