@@ -78,7 +78,8 @@ fn a_dead_worker_is_called_down() {
         [Alternative { worker: worker(0), verdict: Verdict::Blocked(Obstacle::Down) }]
     );
 
-    let world = World::of(&recipe(&[Machine { capacity: Some(6), ..ANY }; 2], &[Event::Kill(1)]));
+    let events = [Event::Age, Event::Kill(1)];
+    let world = World::of(&recipe(&[Machine { capacity: Some(6), ..ANY }; 2], &events));
     assert_eq!(
         said_and_held(&world, &unowned(&world)),
         "full: every worker is full, with 6 of 6 shards, and worker s.w1 is down"

@@ -15,7 +15,7 @@ use quorate_core::{
         policy::{Drain, PolicyCommand, digest, is_owed, reserved_for},
         shard_set::{ShardSet, WorkerOptions},
         status::{self, Abilities, Report},
-        timing::{PATIENCE_MS, RETRY_MS},
+        timing::{PATIENCE_MS, RECONNECT_MS, RETRY_MS},
     },
     registry::plan::{Basis, Explanation},
 };
@@ -167,7 +167,12 @@ impl World {
             ReasonCause::Outage | ReasonCause::MassLoss => {
                 self.wait(reason.until_ms.unwrap().saturating_sub(self.state.time_ms()));
             }
-            ReasonCause::GateClosed | ReasonCause::Gate => {
+            // The partitions ahead of it get served: a hold after an outage ends, and a load that hangs is skipped.
+            ReasonCause::Gate => {
+                self.wait(RECONNECT_MS);
+                self.policy(PolicyCommand::Resume(self.hung.iter().cloned().collect()));
+            }
+            ReasonCause::GateClosed => {
                 self.policy(PolicyCommand::Resume(self.hung.iter().cloned().collect()));
             }
             ReasonCause::AwaitingWorkers => {
