@@ -453,7 +453,7 @@ class Plain(Views, unittest.TestCase):
                 worker.kill()
                 self.cluster.end_session_of(f"lost.{name}")
         self.addCleanup(ShardWorker(self.cluster, "other", "a").kill)
-        self.shows("^other.a 6$", ".lane[data-owner='other.a']")
+        self.shows("other/5 serving other.a", "#routes tbody")
         for name in workers:
             self.shows(f"lost.{name} lost 3 partitions. Not all have a new owner: 3 still wait", "#timeline")
 
