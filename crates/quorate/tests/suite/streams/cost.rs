@@ -106,7 +106,8 @@ async fn a_narrow_list_visits_no_unrelated_records() {
     let (small, large) = (costs(1).await, costs(10).await);
     let mut findings = Vec::new();
     for (list, cost) in small {
-        assert!(cost > 0, "nothing was counted");
+        // Cordons are kept outside the counted records, so their list should visit none.
+        assert!(cost > 0 || list.contains("cordons"), "nothing was counted for {list}");
         if large[list] * 10 > cost * 12 {
             findings.push(format!("{list}: {cost} -> {}", large[list]));
         }
