@@ -54,6 +54,11 @@ READ_ALL = """
     done(records.map((it) => it.key));
 """
 # Opens many streams, then makes a call. Returns the distinct statuses and protocols.
+PROBLEMS = """
+    const [observations, done] = arguments;
+    const { findProblems } = await import(new URL("page/health.js", location.href));
+    done(findProblems(observations).map(({ title, detail }) => `${title}: ${detail}`));
+"""
 MANY_STREAMS = """
     const [token, done] = arguments;
     const end = new AbortController();
@@ -276,7 +281,7 @@ class Views:
             self.until(lambda: self.all(".box .name"), "the processes are drawn")
             self.find(".box").send_keys(Keys.ENTER)
             self.shows(r"As of \d.* has [\d.]+ (Ki)?B/s of cross-worker traffic", "#panel")
-            self.shows(r"Other workers .* w\d it has room; its load would be \d", "#panel")
+            self.shows(r"Candidate workers .* w\d it has room; its load would be \d", "#panel")
             self.browser.switch_to.active_element.send_keys(Keys.ESCAPE)
             self.until(lambda: not self.find("#panel").is_displayed(), "the panel is closed")
             self.click(f".lane[data-owner={self.route('visits/0')['owner']['worker']}] .name a")
@@ -478,7 +483,7 @@ class Plain(Views, unittest.TestCase):
         self.shows("8 serving", "#states")
         self.shows(r"^full/\d unowned every worker is full", "#routes tbody")
         self.click("#routes tbody a")
-        self.shows(r"^Why has it no owner\? Every worker is full, with 4 of 4", "#explanation")
+        self.shows(r"^Why does it have no owner\? Every worker is full, with 4 of 4", "#explanation")
         self.assertEqual([it.text for it in self.all("#explanation td:first-child")], ["full.a", "full.b"])
 
     def test_w_a_shard_that_is_being_released_is_moving(self) -> None:
@@ -491,6 +496,16 @@ class Plain(Views, unittest.TestCase):
             self.show(f"partition/{route['partition']}")
             self.shows(r"^Why is it moving\? It is moving to worker slow.b", "#explanation")
 
+    def test_w_an_alert_adds_its_reason_to_the_unowned_partitions_and_is_not_another_problem(self) -> None:
+        # Such an alert takes a minute, so the page is given one.
+        self.page = self.pages[0]
+        self.show("")
+        counts = {"serving": 8, "loading": 0, "releasing": 0, "unowned": 2, "failed": 0}
+        census = [{"name": name, "counts": counts} for name in ("carts", "mail")]
+        alert = {"check": "partition_unowned", "severity": "critical", "subject": "carts/8", "message": "all are full"}
+        found = self.browser.execute_async_script(PROBLEMS, {"census": census, "alerts": [alert]})
+        self.assertEqual(found, ["4 partitions without an owner: 2 in carts (carts/8: all are full), 2 in mail"])
+
     def test_w_maintenance_is_the_reason_and_is_on_the_overview(self) -> None:
         self.page = self.pages[-1]
         self.addCleanup(self.delete_set, "still")
@@ -500,6 +515,10 @@ class Plain(Views, unittest.TestCase):
             self.addCleanup(ShardWorker(self.cluster, "still", "b").kill)
             self.show("")
             self.shows("Maintenance is on", "#problems")
+            for view in ("network/still", "worker/still.b"):
+                self.show(view)
+                self.shows(f"^{view.partition('/')[2]}", "h1")
+                self.shows("^Maintenance is on", "#maintenance")
             self.show("partition/still/0")
             self.shows(r"(?i)^Why is it here\? [^.]*maintenance.* still.b it has room", "#explanation")
 
@@ -603,9 +622,9 @@ class Plain(Views, unittest.TestCase):
         for _ in range(2):
             self.cluster.call("resource/request", request)
         self.show("")
-        self.shows("1 of 1 in use gpus is 75% granted 1 request waiting", "#tile-pools")
+        self.shows("1 pool in use gpus is 75% granted 1 request waiting", "#tile-pools")
         self.cluster.call("session/close", {"session": session})
-        self.shows("0 of 1 in use", "#tile-pools")
+        self.shows("0 pools in use", "#tile-pools")
 
     def test_w_holds_and_cordons_are_shown(self) -> None:
         self.page = self.pages[-1]

@@ -56,6 +56,7 @@ files! {
     "links.js": SCRIPT,
     "losses.js": SCRIPT,
     "main.js": SCRIPT,
+    "maintenance.js": SCRIPT,
     "network.js": SCRIPT,
     "networks.js": SCRIPT,
     "overview.js": SCRIPT,

@@ -94,7 +94,7 @@ function line(notices) {
   return el("li", {},
     el("time", { class: "soft", datetime: first.time }, clock(first.time)),
     el("span", { class: `type ${LEVELS[first.type] ?? ""}` }, first.type.replaceAll("_", " ")),
-    el("span", { class: "what" }, what, `: ${first.text}${isUniform ? "" : "; the details differ for the others"}`, who ? el("span", { class: "soft" }, ` (${who})`) : null));
+    el("span", { class: "what" }, what, `${isUniform ? "" : `, such as ${first.subject}`}: ${first.text}`, who ? el("span", { class: "soft" }, ` (${who})`) : null));
 }
 
 /** @type {(notice: Notice) => boolean} An action on several partitions names their network instead. */

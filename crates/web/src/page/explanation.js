@@ -24,7 +24,7 @@ const timeLeft = (hold) => (hold.until_ms ? `at most ${number(Math.ceil(hold.lef
 /** What the ownership policies do to partitions, and until when. */
 export const holdTable = () => optionalTable("Holds", [
   { name: "Partition", value: (hold) => hold.partition, cell: (hold) => partitionLink(hold.partition) },
-  { name: "Policy", value: (hold) => hold.policy },
+  { name: "Cause", value: (hold) => hold.policy },
   { name: "Time left", value: timeLeft, isOptional: true },
   { name: "Effect", value: (hold) => hold.text, isProse: true },
 ], { hasTools: false, pageSize: 20 });
@@ -34,7 +34,7 @@ export class Explanation {
   #partition;
   #access;
   #reason = el("div");
-  #others = optionalTable("Other workers", [
+  #others = optionalTable("Candidate workers", [
     { name: "Worker", value: (other) => other.worker, cell: (other) => workerLink(other.worker, this.#access) },
     { name: "Details", value: describeOther, isProse: true },
   ], { hasTools: false, pageSize: 8 });
@@ -63,7 +63,7 @@ export class Explanation {
 
     const question = leaving ? "Why is it moving?" : "Why is it here?";
     const parts = [
-      el("h2", {}, worker || leaving ? question : "Why has it no owner?"),
+      el("h2", {}, worker || leaving ? question : "Why does it have no owner?"),
       el("p", { id: "reason" }, sentence(reason.text), reason.until_ms ? el("span", { class: "soft" }, ` Time left: ${timeLeft(reason)}.`) : null),
     ];
     if (worker && !leaving) {

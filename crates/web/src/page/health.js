@@ -23,10 +23,10 @@ import { count, number } from "./dom.js";
 const NAMES = 3;
 
 /** @type {Problem} */
-const MAINTENANCE = {
+export const MAINTENANCE = {
   level: "warn",
   title: "Maintenance is on",
-  detail: "No partition moves for balance until `quorate maintenance off`. Failovers and drains continue.",
+  detail: 'No partition moves for balance until you run "quorate maintenance off". Failovers and drains continue.',
 };
 
 /**
@@ -54,13 +54,15 @@ export function findProblems(observations) {
   const alerted = alertedSubjects(alerts, "worker_down");
   const down = workers.filter((worker) => worker.state === "down" && !alerted.has(worker.name));
   const broken = links.filter((link) => link.state === "broken");
+  const lacking = new Set(census.filter((network) => network.counts.unowned > 0).map((network) => network.name));
+  const isCounted = (/** @type {any} */ alert) => alert.check === "partition_unowned" && lacking.has(networkOf(alert));
   const problems = [
     ...memberProblems(observations),
-    ...partitionProblems(census),
+    ...partitionProblems(census, alerts.filter(isCounted)),
     ...about(down.map((worker) => worker.name), "worker", "down", { level: "warn", href: "#/workers" }),
     ...about(broken.map((link) => `${link.from.worker} → ${link.to.worker}`), "link", "broken", { level: "bad", href: "#/links" }),
     ...(observations.maintenance ? [MAINTENANCE] : []),
-    ...alertProblems(alerts),
+    ...alertProblems(alerts.filter((alert) => !isCounted(alert))),
   ];
   return [...problems.filter((problem) => problem.level === "bad"), ...problems.filter((problem) => problem.level === "warn")];
 }
@@ -76,17 +78,28 @@ function memberProblems(observations) {
   return about(names, "coordinator", "unreachable", { level: isMajority ? "warn" : "bad" });
 }
 
-/** @type {(census: import("./census.js").NetworkCensus[]) => Problem[]} */
-function partitionProblems(census) {
+/** @type {(alert: { subject: string }) => string} The subject is a partition, or a whole set. */
+const networkOf = (alert) => alert.subject.split("/")[0];
+
+/**
+ * @param {import("./census.js").NetworkCensus[]} census
+ * @param {any[]} unownedAlerts They are about partitions that the census counts, and add an example of the reason to each set.
+ * @returns {Problem[]}
+ */
+function partitionProblems(census, unownedAlerts) {
   const counts = totalCounts(census);
-  /** @type {(state: string, what: string) => Problem} */
-  const problem = (state, what) => {
+  /** @type {(state: string, what: string, alerts?: any[]) => Problem} */
+  const problem = (state, what, alerts = []) => {
     const affected = census.filter((network) => network.counts[state] > 0);
-    const names = affected.map((network) => `${number(network.counts[state])} in ${network.name}`);
+    const byNetwork = Map.groupBy(alerts, networkOf);
+    const names = affected.map((network) => {
+      const [alert] = byNetwork.get(network.name) ?? [];
+      return `${number(network.counts[state])} in ${network.name}${alert ? ` (${alert.subject}: ${alert.message})` : ""}`;
+    });
     return { level: "bad", title: `${count(counts[state], "partition")} ${what}`, detail: someOf(names), href: partitionsAddress({ state }) };
   };
   const problems = [];
-  if (counts.unowned > 0) problems.push(problem("unowned", "without an owner"));
+  if (counts.unowned > 0) problems.push(problem("unowned", "without an owner", unownedAlerts));
   if (counts.failed > 0) problems.push(problem("failed", "failed"));
   return problems;
 }

@@ -7,11 +7,11 @@ import { Coordinators } from "./coordinators.js";
 import { badge, clock, count, el, soon, update } from "./dom.js";
 import { Events } from "./events.js";
 import { findProblems } from "./health.js";
+import { isInMaintenance } from "./maintenance.js";
 import { PagedList } from "./pager.js";
 import { showTable } from "./panel.js";
 import { Records } from "./records.js";
 import { CENSUS_COLUMNS, worstFirst } from "./states.js";
-import { readAll } from "./store.js";
 import { followVitals } from "./streams.js";
 import { optionalTable } from "./table.js";
 import { tiles } from "./tiles.js";
@@ -68,12 +68,6 @@ function readableParts(access) {
  * @param {AbortSignal} signal
  */
 const readReplication = (signal) => callCoordinator("cluster/replication", { with_tolerance: true }, signal);
-
-/** @param {AbortSignal} signal */
-async function isInMaintenance(signal) {
-  const [setting] = await readAll("setting", { name: "maintenance", isPrefix: false }, signal);
-  return Number(setting?.value) === 1;
-}
 
 /**
  * Starts the polls and streams.

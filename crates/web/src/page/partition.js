@@ -103,7 +103,7 @@ const historyTable = () => optionalTable("History", [
   { name: "Owner", value: (row) => row.route?.owner?.worker },
   { name: "Token", value: (row) => row.route?.owner && row.route.token },
   { name: "Moving to", value: (row) => row.route?.moving_to, isOptional: true },
-  { name: "Cause", value: (row) => row.cause, isProse: true },
+  { name: "Changed by", value: (row) => row.cause, isProse: true },
   { name: "Error", value: (row) => row.route?.error, isProse: true, isOptional: true },
   { name: "Revision", value: (row) => row.revision, isNumber: true },
 ], { hasTools: false, pageSize: 20 });

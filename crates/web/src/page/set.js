@@ -4,6 +4,7 @@ import { networkLink, setOrPartitionLink } from "./addresses.js";
 import { call, callList, orIfMissing, poll } from "./api.js";
 import { amounts, el, facts, number, pairs, update } from "./dom.js";
 import { holdTable } from "./explanation.js";
+import { showMaintenance } from "./maintenance.js";
 import { showPartitions } from "./partitions.js";
 import { pathTable } from "./paths.js";
 
@@ -33,14 +34,15 @@ export function shardSet(name, place, signal, access) {
   const partitions = el("div");
   const holds = firstPage(holdTable(), { path: "ownership/holds", field: "holds", command: `quorate partition holds --network ${name}` }, { network: name });
   const paths = firstPage(pathTable(), { path: "connection/list-paths", field: "paths", command: `quorate connection list --network ${name}` }, { network: name });
-  place.append(details, partitions, holds.element, paths.element);
+  const notice = el("div");
+  place.append(notice, details, partitions, holds.element, paths.element);
 
   const refresh = async () => {
     const [{ shard_sets: sets }] = await Promise.all([callList("partition/list-shard-sets", {}, signal), holds.refresh(signal), paths.refresh(signal)]);
     const set = sets.find((/** @type {ShardSet} */ listed) => listed.name === name);
     update(details, [set ? describe(set, sets, access) : el("p", { class: "soft" }, "This set has been deleted.")]);
   };
-  return Promise.all([poll(refresh, signal), showPartitions(name, partitions, signal, access)]);
+  return Promise.all([poll(refresh, signal), showMaintenance(notice, signal, access), showPartitions(name, partitions, signal, access)]);
 }
 
 /** @type {(pool: string, access: import("./access.js").Access) => HTMLElement | string} */

@@ -71,7 +71,7 @@ function pools({ pools: all }) {
   const waiting = all.reduce((sum, pool) => sum + pool.waiting, 0);
   const [busiest] = all.toSorted((one, other) => fullest(other) - fullest(one));
   return {
-    figure: `${number(inUse)} of ${number(all.length)} in use`,
+    figure: `${count(inUse, "pool")} in use`,
     details: [
       `${busiest.name} is ${Math.round(100 * fullest(busiest))}% granted`,
       usageBar(busiest),

@@ -3,6 +3,7 @@
 import { partitionLink, partitionsAddress, workerLink } from "./addresses.js";
 import { callList, orIfMissing, poll } from "./api.js";
 import { amounts, badge, clock, count, el, facts, naturalOrder, pairs, percent, unitNames, update } from "./dom.js";
+import { showMaintenance } from "./maintenance.js";
 import { explainWorker } from "./panel.js";
 import { stateLabel } from "./states.js";
 import { optionalTable } from "./table.js";
@@ -26,9 +27,10 @@ export async function worker(name, place, signal, access) {
   const preview = el("button", { id: "preview", hidden: true, onclick: () => explainWorker(name) }, "Preview the loss of this worker");
   const loss = el("p", { id: "loss" });
   const former = formerTable(access);
-  place.append(title, details, preview, loss, former.element);
+  const notice = el("div");
+  place.append(title, notice, details, preview, loss, former.element);
 
-  await poll(async () => {
+  const refresh = async () => {
     const [{ workers }, cordons] = await Promise.all([callList("worker/list", {}, signal), callList("ownership/cordons", {}, signal)]);
     const found = workers.find((/** @type {{ name: string }} */ listed) => listed.name === name);
     const isDown = found?.state === "down";
@@ -40,7 +42,8 @@ export async function worker(name, place, signal, access) {
     preview.hidden = !found || isDown || !access.readsAny("networks");
     loss.textContent = text;
     former.update(rows);
-  }, signal);
+  };
+  await Promise.all([poll(refresh, signal), showMaintenance(notice, signal, access)]);
 }
 
 /**

@@ -193,9 +193,11 @@ impl<'a> Reasons<'a> {
                 Reason::new(ReasonCause::Outage, text).about(last)
             }
             Cause::Failed => {
-                let count = facts.failures.count;
-                let text =
-                    format!("{count} owners in a row gave it back; it is retried after a pause");
+                let who = match facts.failures.count {
+                    1 => "its last owner".to_owned(),
+                    count => format!("{count} owners in a row"),
+                };
+                let text = format!("{who} gave it back; it is retried after a pause");
                 Reason::new(ReasonCause::Failed, text)
             }
         };

@@ -455,9 +455,7 @@ impl World {
             capacity: machine.capacity,
             ..WorkerOptions::default()
         };
-        if machine.has_ssd {
-            options.labels.insert("disk".into(), "ssd".into());
-        }
+        options.labels.insert("disk".into(), if machine.has_ssd { "ssd" } else { "hdd" }.into());
         if machine.gpus > 0 {
             options
                 .units
