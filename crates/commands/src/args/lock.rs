@@ -47,8 +47,8 @@ and the locks of etcd's clients are listed too. A lock is shown by the prefix of
 lock/backup, and only if you may read those keys.
 
 QUEUED is the time since the client asked for the lock. CLIENT is its user, host and program, as
-the client has reported them, followed by its account and label. `quorate session evict` takes a
-lock away from its holder.
+the client has reported them, followed by its account and label. `quorate session evict ID` takes
+a lock away from its holder.
 
 Examples:
   quorate locks

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
-    Command, Key, Kind, Name, PartitionId, PartitionStatus, Replicas, Revision, Set, State,
+    Command, Key, Kind, Link, Name, PartitionId, PartitionStatus, Replicas, Revision, Set, State,
     dataflow::definition::OwnershipOptions,
     internal::{
         network_of_key,
@@ -180,10 +180,11 @@ impl Standbys {
             for worker in change.workers() {
                 self.forget(&scopes.of_worker(worker));
             }
-        } else if matches!(
-            key.kind,
-            Kind::Edge | Kind::Link | Kind::Setting | Kind::Role | Kind::Account
-        ) {
+        } else if let Some(link) = key.id::<Link>() {
+            for worker in [link.from, link.to].iter().filter_map(|name| state.worker(name)) {
+                self.forget(&scopes.of_worker(worker));
+            }
+        } else if matches!(key.kind, Kind::Edge | Kind::Setting | Kind::Role | Kind::Account) {
             self.scopes.values_mut().for_each(Planned::forget);
         } else {
             return false;
