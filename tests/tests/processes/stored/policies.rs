@@ -83,12 +83,12 @@ fn released_deadlines_pass() -> Result<()> {
         until_ok(|| {
             expect(&member, "kv list code/", ["key"], "code/century, code/renewed")?;
             expect(&member, "allocation list", ["tenant", "state"], "train granted, try waiting")?;
-            // The other partition has no owner, since no worker runs.
+            // The other partition has no owner, since the workers are down. Its hold names one of them.
             expect(
                 &member,
                 "partition holds --network stock",
                 ["policy", "worker"],
-                "pin s1, worker (missing)",
+                "pin s1, worker s2",
             )
         })?;
         expect(&member, "worker cordons", ["name"], "s3")?;
