@@ -40,7 +40,7 @@ pub struct DescribedHold {
 }
 
 /// Describes the holds of the partitions that `wanted` selects, in the order of their ids. A partition's
-/// [reason](super::reasons) comes first, if it is a hold.
+/// reason comes first, if it is a hold.
 #[must_use]
 pub fn describe_holds(
     state: &State,
