@@ -46,14 +46,19 @@ pub use crate::{
     },
     registry::{
         policy::timing,
-        unsettled::{owned_by, started_unsettled, unsettled},
+        unsettled::{owned_by, started_unsettled, unsettled, unsettled_in},
     },
     sessions::{
         apply::eviction::{Eviction, is_evicted},
-        protection::{close_or_evict, protected},
+        locks::{Contender, Recipe, contenders},
+        protection::{close_or_evict, held_by, job_of_session, protected},
         requests::accounts::AccountUsage,
     },
-    store::{rewind::rewound, size::process as process_bytes},
+    store::{
+        history::of_key::{changes_of, went_down_at},
+        rewind::rewound,
+        size::process as process_bytes,
+    },
     streams::notice::record::ACTION_PREFIX,
 };
 
@@ -132,8 +137,9 @@ pub mod shard_set {
                 Members, SHARDS, SHARDS_MAX, ShardSet, definition_key, former, has_options,
                 lineage, names, options_of, refuse_as_network,
                 workers::{
-                    RESIZABLE_LABEL, SETS_LABEL, WorkerOptions, initial_count, is_resizable,
-                    knows_sets, set_of, shard_set_label, shown_worker, worker_name,
+                    RESIZABLE_LABEL, SETS_LABEL, WorkerOptions, initial_count, is_dedicated,
+                    is_resizable, knows_sets, set_of, sets_of, shard_set_label, shown_worker,
+                    worker_name,
                 },
             },
         },
@@ -212,12 +218,13 @@ pub mod policy {
         options::{HOLD_MS_MAX, ownership_options},
         policy::{
             Breaker, Continuity, Drain, FAILED_SESSIONS_MAX, Handoff, Lifetime, Motion,
-            PROBATION_CRASHES, PartitionFacts, PolicyCommand, PolicyRecord, PolicyStep, Purpose,
-            SUSPECT_CRASHES, Share, Standing, StateLoss, Suspect, WARM_UP_LABEL, active, alone,
-            breaker, continuity, cordons, digest, due, expects_worker, has_announced_stop,
-            is_cordoned, is_enabled, is_owed, is_served, is_stopping, is_warming_up, lifetime,
-            needs_gate, needs_room, of_partition, of_partitions, of_partitions_where, plans_shares,
-            reserved_for, serves_any, share_of, suspects,
+            PROBATION_CRASHES, PartitionFacts, PolicyCommand, PolicyRecord, PolicySnapshot,
+            PolicyStep, PolicySubject, Purpose, SUSPECT_CRASHES, Share, Standing, StateLoss,
+            Suspect, WARM_UP_LABEL, active, active_in, alone, breaker, continuity, cordons, digest,
+            due, expects_worker, has_announced_stop, is_cordoned, is_enabled, is_owed, is_served,
+            is_stopping, is_warming_up, lifetime, needs_gate, needs_room, of_partition,
+            of_partitions, of_partitions_in, of_partitions_where, plans_shares, reserved_for,
+            serves_any, share_of, suspects,
         },
     };
 
@@ -252,7 +259,7 @@ pub mod deployment {
 pub mod etcd {
     pub use crate::keys::etcd::{
         Compare, EtcdCommand, EtcdReply, Fault, KeyValue, Op, Operand, Relation, Selection,
-        SortField, Txn, imported, is_compacted, key_value, lease_id, leases, oldest_start,
-        oldest_start_in, read, session_of_lease,
+        SortField, Txn, imported, is_compacted, key_value, lease_id, leases, newest_before,
+        oldest_start, oldest_start_in, read, session_of_lease,
     };
 }

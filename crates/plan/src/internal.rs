@@ -4,18 +4,22 @@ pub use crate::cluster::{
     balancing::{
         join::{Joiners, SharePlan, share_with},
         restraints::{
-            Restrained, Restraints, rebalance_within, relative_loads, without_reported_loads,
+            HOT_PPM, Restrained, Restraints, is_tolerated, rebalance_under, rebalance_within,
+            relative_loads, without_reported_loads,
         },
     },
     explanations::{
         describe::{DescribedHold, describe_holds},
+        explain::explain_with_reason,
+        reasons::{Inquiry, Reason, ReasonCause, Reasons, unowned::Unowned},
         risks::{plan_without, risks},
-        unowned::{Missing, Unowned},
     },
     holds::{Cause, Held, Holds, MassLoss},
     moves::{
         gate::{Blocked, Gate},
-        operations::{Operation, Step, may_have_operations, operations},
+        operations::{
+            Operation, Step, may_have_operations, operations, operations_in, scopes_with_operations,
+        },
     },
     placement::{
         links::is_outage,
@@ -24,6 +28,9 @@ pub use crate::cluster::{
         standby_ledger::StandbyLedger,
         standbys::{StandbyPlan, place_standbys},
     },
-    view::fleet_views::FleetViews,
+    view::{
+        fleet_views::FleetViews,
+        scopes::{Scope, Scopes, Selection},
+    },
 };
 pub use crate::pools::{Excess, PoolDecision, PoolQueue, Wait, describe_waits, place_together};

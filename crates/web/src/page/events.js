@@ -1,6 +1,6 @@
 // The recent events. Rare kinds of records are replayed for the whole history, and numerous ones as far as replay.js chooses.
 
-import { networkLink, partitionLink } from "./addresses.js";
+import { networkLink, partitionLink, workerAddress } from "./addresses.js";
 import { retry } from "./api.js";
 import { Batches, family } from "./batches.js";
 import { listNetworks } from "./census.js";
@@ -94,14 +94,17 @@ function line(notices) {
   return el("li", {},
     el("time", { class: "soft", datetime: first.time }, clock(first.time)),
     el("span", { class: `type ${LEVELS[first.type] ?? ""}` }, first.type.replaceAll("_", " ")),
-    el("span", { class: "what" }, what, `: ${first.text}${isUniform ? "" : "; the details differ for the others"}`, who ? el("span", { class: "soft" }, ` (${who})`) : null));
+    el("span", { class: "what" }, what, `${isUniform ? "" : `, such as ${first.subject}`}: ${first.text}`, who ? el("span", { class: "soft" }, ` (${who})`) : null));
 }
 
 /** @type {(notice: Notice) => boolean} An action on several partitions names their network instead. */
 const isAboutPartition = ({ type, subject }) => type.startsWith("partition_") && subject.includes("/");
 
-/** @type {(notice: Notice) => HTMLElement} */
-const subject = (notice) => (isAboutPartition(notice) ? partitionLink(notice.subject) : el("strong", {}, notice.subject));
+/** @param {Notice} notice */
+function subject(notice) {
+  if (isAboutPartition(notice)) return partitionLink(notice.subject);
+  return notice.type === "worker_lost" ? el("a", { href: workerAddress(notice.subject) }, notice.subject) : el("strong", {}, notice.subject);
+}
 
 /** @param {Notice[]} notices */
 function batchSubject(notices) {

@@ -2,12 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_core::{Name, State, WorkerState, registry::plan::Plan};
+use quorate_core::{Name, Settings, State, WorkerState, registry::plan::Plan};
 
 use super::rebalance::{Draft, rebalance_with};
 use crate::cluster::{
     holds::Holds, placement::fair_share::FairShare, policy::BalancePolicy, view::ClusterView,
 };
+
+/// A worker above this share of the fair load is hot: the cooldown of its partitions is cut short.
+pub const HOT_PPM: u64 = 2_000_000;
 
 /// What restrains a plan, other than the policy and cooldowns.
 #[derive(Debug, Clone, Copy)]
@@ -55,17 +58,28 @@ pub fn rebalance_within(
     policy: &BalancePolicy,
     restraints: Restraints<'_>,
 ) -> Restrained {
-    let holds = Holds::of(state, restraints.now_ms);
+    rebalance_under(view, state, policy, restraints, &Holds::of(state, restraints.now_ms))
+}
+
+/// Like [`rebalance_within`], with holds that the caller has computed.
+#[must_use]
+pub fn rebalance_under(
+    view: &mut ClusterView,
+    state: &State,
+    policy: &BalancePolicy,
+    restraints: Restraints<'_>,
+    holds: &Holds,
+) -> Restrained {
     // Most plans move nothing. The ties of a large set's other partitions only decide which moves are best.
     let has_sets = !view.of_sets.is_empty();
     if has_sets {
-        view.tie_movers(state, &holds);
+        view.tie_movers(state, holds);
     } else {
-        view.tie(state, &holds);
+        view.tie(state, holds);
     }
     let (mut plan, mut is_out_of_budget) = restrained_plan(view, policy, restraints);
     if has_sets && plan.moves().any(|planned| planned.from.is_some()) {
-        view.tie(state, &holds);
+        view.tie(state, holds);
         (plan, is_out_of_budget) = restrained_plan(view, policy, restraints);
     }
 
@@ -76,7 +90,7 @@ pub fn rebalance_within(
 }
 
 /// Like [`rebalance_with`], for a view that has its ties.
-fn restrained_plan(
+pub(crate) fn restrained_plan(
     view: &mut ClusterView,
     policy: &BalancePolicy,
     restraints: Restraints<'_>,
@@ -110,6 +124,13 @@ pub fn relative_loads(view: &ClusterView) -> BTreeMap<Name, u64> {
         }
     }
     loads
+}
+
+/// Returns whether a [relative load](relative_loads) is within the tolerance of balancing.
+#[must_use]
+pub fn is_tolerated(settings: &Settings, load_ppm: u64) -> bool {
+    (1_000_000 - settings.balance_below_ppm..=1_000_000 + settings.balance_above_ppm)
+        .contains(&load_ppm)
 }
 
 /// Returns those of `workers` in whose fleets no partition has a reported load.
