@@ -66,15 +66,6 @@ fn a_set_without_workers_says_that_none_runs() {
 }
 
 #[test]
-fn a_label_with_another_value_is_shown() {
-    let world = World::of(&Recipe { requires_ssd: true, ..recipe(&[ANY], &[]) });
-    assert_eq!(
-        said(&world, &shard(0)),
-        "labels: no worker has the labels that it requires: disk=ssd; worker s.w0 has disk=hdd"
-    );
-}
-
-#[test]
 fn a_dead_worker_is_called_down() {
     let world = World::of(&recipe(&[ANY], &[Event::Kill(0)]));
     assert_eq!(

@@ -115,13 +115,11 @@ impl<'a> Workers<'a> {
             return Some(Reason::new(ReasonCause::NoWorker, text));
         }
 
-        let example = workers.iter().find_map(|worker| other_value(partition, worker));
         workers.retain(|(_, worker)| has_labels(partition, worker));
         if workers.is_empty() {
             let labels = partition.requires.iter().map(|(label, value)| format!("{label}={value}"));
             let labels = labels.collect::<Vec<_>>().join(", ");
-            let example = example.unwrap_or_default();
-            let text = format!("no worker has the labels that it requires: {labels}{example}");
+            let text = format!("no worker has the labels that it requires: {labels}");
             return Some(Reason::new(ReasonCause::Labels, text));
         }
 
@@ -271,14 +269,6 @@ fn undeclared<'a>(partition: &'a Partition, worker: &Worker) -> Option<&'a Name>
 
 fn has_labels(partition: &Partition, worker: &Worker) -> bool {
     partition.requires.iter().all(|(label, value)| worker.labels.get(label) == Some(value))
-}
-
-/// Names a required label that a worker has with another value, as the end of a sentence. That reveals a typing error.
-fn other_value(partition: &Partition, (name, worker): &Named<'_>) -> Option<String> {
-    partition.requires.iter().find_map(|(label, required)| {
-        let value = worker.labels.get(label).filter(|value| *value != required)?;
-        Some(format!("; worker {name} has {label}={value}"))
-    })
 }
 
 fn is_active(worker: &Worker) -> bool {

@@ -455,7 +455,9 @@ impl World {
             capacity: machine.capacity,
             ..WorkerOptions::default()
         };
-        options.labels.insert("disk".into(), if machine.has_ssd { "ssd" } else { "hdd" }.into());
+        if machine.has_ssd {
+            options.labels.insert("disk".into(), "ssd".into());
+        }
         if machine.gpus > 0 {
             options
                 .units
