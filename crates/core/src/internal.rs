@@ -46,7 +46,10 @@ pub use crate::{
     },
     registry::{
         policy::timing,
-        unsettled::{owned_by, started_unsettled, unsettled, unsettled_in},
+        unsettled::{
+            owned_by, started_unsettled, started_unsettled_in, unsettled, unsettled_in,
+            with_unsettled,
+        },
     },
     sessions::{
         apply::eviction::{Eviction, is_evicted},
@@ -119,7 +122,10 @@ pub mod link {
     };
     pub use crate::connections::{
         apply::link::skipped_link_reports,
-        edge::{EDGES_MAX, PEERS_MAX, SortedReports, edges_from, hosts, sort_peer_reports},
+        edge::{
+            EDGES_MAX, PEERS_MAX, SortedReports, edges_from, hosts, neighbor_sets,
+            sort_peer_reports,
+        },
     };
 }
 
@@ -220,11 +226,11 @@ pub mod policy {
             Breaker, Continuity, Drain, FAILED_SESSIONS_MAX, Handoff, Lifetime, Motion,
             PROBATION_CRASHES, PartitionFacts, PolicyCommand, PolicyRecord, PolicySnapshot,
             PolicyStep, PolicySubject, Purpose, SUSPECT_CRASHES, Share, Standing, StateLoss,
-            Suspect, WARM_UP_LABEL, active, active_in, alone, breaker, continuity, cordons, digest,
-            due, expects_worker, has_announced_stop, is_cordoned, is_enabled, is_owed, is_served,
-            is_stopping, is_warming_up, lifetime, needs_gate, needs_room, of_partition,
-            of_partitions, of_partitions_in, of_partitions_where, plans_shares, reserved_for,
-            serves_any, share_of, suspects,
+            Suspect, WARM_UP_LABEL, active, active_in, alone, breaker, completed_in, continuity,
+            cordons, departures_in, digest, due, expects_worker, has_announced_stop, is_cordoned,
+            is_enabled, is_owed, is_served, is_stopping, is_warming_up, lifetime, needs_gate,
+            needs_room, of_partition, of_partitions, of_partitions_in, of_partitions_where,
+            plans_shares, reserved_for, serves_any, share_of, suspects,
         },
     };
 

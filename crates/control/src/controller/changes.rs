@@ -7,6 +7,7 @@ use quorate_core::{
     PartitionState, Pool, Record, RecordValue as _, Revision, Set, State, Worker,
     internal::NETWORKS,
 };
+use quorate_plan::internal::PLACEMENT_SETTINGS;
 
 /// A changed record with its previous and new value.
 pub(super) struct Changed<'a> {
@@ -50,10 +51,10 @@ impl<'a> Changed<'a> {
         [self.before, self.after].into_iter().flatten().filter_map(Worker::of)
     }
 
-    /// Returns whether the record of a partition with processes was deleted.
-    pub(super) fn ends_partition_of_network(&self) -> bool {
-        let before = self.before.and_then(Partition::of);
-        self.after.is_none() && before.is_some_and(|partition| !partition.processes.is_empty())
+    /// Returns whether a setting has changed on which plans depend.
+    pub(super) fn is_placement_setting(&self) -> bool {
+        self.key.kind == Kind::Setting
+            && PLACEMENT_SETTINGS.iter().any(|name| *name.as_bytes() == *self.key.bytes)
     }
 
     /// Returns whether an account has the same roles before and after the change.

@@ -13,12 +13,12 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
-    Edge, Key, Kind, Level, Link, Load, LoadId, Name, Network, Partition, Revision, Set, State,
-    Throughput,
+    Edge, Key, Kind, Level, Link, Load, LoadId, Name, Network, Revision, Set, State, Throughput,
+    Worker,
     internal::{
         network_of_key,
         policy::{PolicySnapshot, PolicySubject},
-        shard_set::sets_of,
+        shard_set::{is_dedicated, set_of, sets_of},
     },
 };
 use quorate_plan::{
@@ -123,7 +123,7 @@ impl<V: View> Followed<V> {
             self.route(state, &change);
         }
         for id in changes::recleared(state, seen) {
-            self.note(&self.scopes.of_network(&id.network), &Key::partition(&id));
+            self.note(&id.network, &Key::partition(&id));
         }
     }
 
@@ -149,7 +149,8 @@ impl<V: View> Followed<V> {
                 Err(error) => log::error!(%error, "the state is inconsistent"),
             }
         }
-        let views = self.views.iter_mut().filter(|(scope, _)| wanted.contains(scope));
+        let Some((first, last)) = wanted.first().zip(wanted.last()) else { return Vec::new() };
+        let views = self.views.range_mut(first..=last).filter(|(scope, _)| wanted.contains(scope));
         views.map(|(scope, entry)| (scope, &mut entry.view)).collect()
     }
 
@@ -167,55 +168,33 @@ impl<V: View> Followed<V> {
     /// Updates the scopes, and drops the views that have gained or lost a set.
     fn divide<'a>(&mut self, state: &State, changes: impl Iterator<Item = Changed<'a>>) {
         let mut names = BTreeSet::new();
-        let mut has_new_edges = false;
         for change in changes {
             let key = change.key;
             match key.kind {
                 Kind::Worker => names.extend(change.workers().flat_map(sets_of)),
                 Kind::Set => names.extend(key.id::<Set>()),
                 Kind::Network => names.extend(key.id::<Network>()),
-                Kind::Partition if change.ends_partition_of_network() => {
+                Kind::Partition if change.after.is_none() => {
                     names.extend(key.as_partition().map(|id| id.network));
                 }
                 Kind::Edge => {
                     let Some(edge) = key.id::<Edge>() else { continue };
-                    names.extend([edge.from.set().clone(), edge.to.set().clone()]);
-                    has_new_edges = true;
+                    names.extend(edge.ends().map(|end| end.set().clone()));
                 }
                 _ => {}
             }
         }
 
-        if has_new_edges {
-            self.scopes.read_edges(state);
+        for (name, before) in self.scopes.read(state, names) {
+            let after = self.scopes.find(&name);
+            // The shared view follows a network that is created or deleted, by its key.
+            let has_moved = before.is_some() && after.is_some();
+            for scope in before.iter().chain(after) {
+                if has_moved || *scope != Scope::Shared {
+                    self.views.remove(scope);
+                }
+            }
         }
-        for name in &names {
-            self.read_set(state, name);
-        }
-    }
-
-    fn read_set(&mut self, state: &State, name: &Name) {
-        let before = self.scopes.of_network(name);
-        let was_shared_set = self.scopes.shared_sets().contains(name);
-        self.scopes.read_set(state, name);
-        if self.scopes.of_network(name) == before {
-            return;
-        }
-        self.views.remove(&Scope::Set(name.clone()));
-
-        // Most are sets that were just created or deleted, and those were never in the shared scope.
-        let has_partitions_there = match before {
-            Scope::Shared => self.is_in_shared_view(name),
-            Scope::Set(_) => state.all_in::<Partition>(name).next().is_some(),
-        };
-        if was_shared_set || self.scopes.shared_sets().contains(name) || has_partitions_there {
-            self.views.remove(&Scope::Shared);
-        }
-    }
-
-    fn is_in_shared_view(&self, network: &Name) -> bool {
-        let shared = self.views.get(&Scope::Shared);
-        shared.is_some_and(|entry| entry.view.cluster().count_in(network) > 0)
     }
 
     /// Notes a change in the scopes whose plans it can affect.
@@ -224,6 +203,7 @@ impl<V: View> Followed<V> {
         match key.kind {
             // Roles and accounts determine which networks a worker may run. Tokens do not.
             Kind::Account if change.keeps_roles() => {}
+            Kind::Setting if !change.is_placement_setting() => {}
             Kind::Setting | Kind::Role | Kind::Account => {
                 for entry in self.views.values_mut() {
                     entry.pending.push(key.clone());
@@ -231,36 +211,36 @@ impl<V: View> Followed<V> {
             }
             Kind::Worker => {
                 for worker in change.workers() {
-                    self.note(&self.scopes.of_worker(worker), key);
+                    self.note_worker(worker, key);
                 }
             }
             Kind::Link => {
                 let ends = key.id::<Link>().into_iter().flat_map(|id| [id.from, id.to]);
                 for worker in ends.filter_map(|name| state.worker(&name)) {
-                    self.note(&self.scopes.of_worker(worker), key);
-                }
-            }
-            Kind::Set => {
-                let Some(name) = key.id::<Set>() else { return };
-                let scope = self.scopes.of_network(&name);
-                // A set that is gone has no scope, and would make the shared view index all its partitions again.
-                if scope != Scope::Shared
-                    || state.get(key).is_some()
-                    || self.is_in_shared_view(&name)
-                {
-                    self.note(&scope, key);
+                    self.note_worker(worker, key);
                 }
             }
             _ => {
                 if let Some(name) = network_of(key) {
-                    self.note(&self.scopes.of_network(&name), key);
+                    self.note(&name, key);
                 }
             }
         }
     }
 
-    fn note(&mut self, scope: &Scope, key: &Key) {
-        if let Some(entry) = self.views.get_mut(scope) {
+    fn note_worker(&mut self, worker: &Worker, key: &Key) {
+        if let Some(set) = set_of(worker).filter(|_| is_dedicated(worker)) {
+            self.note(&set, key);
+        } else if let Some(entry) = self.views.get_mut(&Scope::Shared) {
+            entry.pending.push(key.clone());
+        }
+    }
+
+    /// Notes a changed key in the view of a set or network. A name that is gone has no scope, but the shared view may still have it.
+    fn note(&mut self, name: &Name, key: &Key) {
+        let scope = self.scopes.find(name);
+        let Some(entry) = self.views.get_mut(scope.unwrap_or(&Scope::Shared)) else { return };
+        if scope.is_some() || entry.view.cluster().selection().contains(name) {
             entry.pending.push(key.clone());
         }
     }
@@ -276,20 +256,25 @@ impl<V: View> Entry<V> {
 }
 
 impl PolicyChanges {
-    /// Returns the scopes with a policy record that has changed since the last call. The first call returns all.
+    /// Starts at `state`.
+    pub(super) fn since(state: &State) -> Self {
+        Self { seen: Some(PolicySnapshot::of(state)) }
+    }
+
+    /// Returns the scopes with a policy record that has changed since the last call. Without a start, the first call returns all.
     pub(super) fn follow(&mut self, state: &State, scopes: &Scopes) -> BTreeSet<Scope> {
-        let Some(seen) = self.seen.replace(PolicySnapshot::of(state)) else {
-            return scopes.all().collect();
-        };
+        let all = || scopes.all().map(|(scope, _)| scope.clone()).collect();
+        let Some(seen) = self.seen.replace(PolicySnapshot::of(state)) else { return all() };
         let mut changed = BTreeSet::new();
         for subject in seen.changes(state) {
-            match subject {
-                PolicySubject::Network(name) => _ = changed.insert(scopes.of_network(&name)),
+            let scope = match subject {
+                PolicySubject::Network(name) => scopes.find(&name),
                 PolicySubject::Worker(name) => {
-                    changed.extend(state.worker(&name).map(|worker| scopes.of_worker(worker)));
+                    state.worker(&name).map(|worker| scopes.of_worker(worker))
                 }
-                PolicySubject::Cluster => return scopes.all().collect(),
-            }
+                PolicySubject::Cluster => return all(),
+            };
+            changed.extend(scope.cloned());
         }
         changed
     }
@@ -305,6 +290,7 @@ fn network_of(key: &Key) -> Option<Name> {
         },
         Kind::Throughput => Some(key.id::<Throughput>()?.network),
         Kind::Connection => Some(key.as_connection()?.network),
+        Kind::Set => key.id::<Set>(),
         Kind::Network => key.id::<Network>(),
         Kind::Edge => Some(key.id::<Edge>()?.from.set().clone()),
         Kind::Entry if changes::is_options(key) => network_of_key(&key.bytes),

@@ -83,7 +83,13 @@ pub(super) trait Controller: Default + Send + Sync + 'static {
     }
 
     /// Receives the leader's knowledge of which sessions are overdue, before each plan.
-    fn check_sessions(&mut self, _overdue: impl FnOnce(Vec<SessionId>) -> Vec<SessionId>) {}
+    fn check_sessions(
+        &mut self,
+        _state: &State,
+        _now: Now,
+        _overdue: impl FnOnce(Vec<SessionId>) -> Vec<SessionId>,
+    ) {
+    }
 
     /// Computes the commands to propose. Pure, and may be slow.
     fn plan(&mut self, state: &State, strategies: &Strategies, now: Now) -> Plan;
@@ -302,7 +308,8 @@ impl<C: Controller> Runner<C> {
             self.controller = Some(controller);
             return Next::Wait(due);
         }
-        controller.check_sessions(|sessions| self.coordinator.store().overdue_sessions(sessions));
+        let overdue = |sessions| self.coordinator.store().overdue_sessions(sessions);
+        controller.check_sessions(&view.state, now, overdue);
         let (strategies, state) = (self.coordinator.planner().strategies(), view.state.clone());
         let plan = move || {
             let began = Instant::now();

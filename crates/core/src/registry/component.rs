@@ -10,7 +10,10 @@ use std::{collections::BTreeMap, ops::Bound};
 use crate::{
     access::permission_text,
     base::name::Name,
-    registry::labels::serves,
+    registry::{
+        labels::serves,
+        set::{former, workers::is_dedicated},
+    },
     store::{
         record::{NetworkSpec, PlacedProcess, Worker},
         state::State,
@@ -31,11 +34,11 @@ pub struct Declarers<'a> {
 }
 
 impl<'a> Declarers<'a> {
-    /// Reads the live workers, and one of each service that is down.
+    /// Reads the live shared workers, and one of each of their services that is down.
     #[must_use]
     pub fn of(state: &'a State) -> Self {
         let mut by_component = BTreeMap::<_, Vec<_>>::new();
-        for worker in state.distinct_workers() {
+        for worker in state.distinct_shared_workers() {
             for label in worker.labels.keys() {
                 if let Some(component) = label.strip_prefix(COMPONENT_LABEL) {
                     by_component.entry(component).or_default().push(worker);
@@ -48,15 +51,22 @@ impl<'a> Declarers<'a> {
     /// Returns whether a worker that may run `network` declares `component`. Workers of other services and teams do not count.
     #[must_use]
     pub fn declare(&self, component: &str, network: &Name) -> bool {
-        let mut workers = self.by_component.get(component).into_iter().flatten();
-        workers.any(|worker| {
-            serves(self.state, worker, network) && self.state.may_run(worker, network)
-        })
+        let state = self.state;
+        let may_run =
+            |worker: &Worker| serves(state, worker, network) && state.may_run(worker, network);
+        if self.by_component.get(component).into_iter().flatten().copied().any(may_run) {
+            return true;
+        }
+
+        // The workers of sets declare this component, and no other.
+        component == former::COMPONENT
+            && state.distinct_workers().any(|worker| is_dedicated(worker) && may_run(worker))
     }
 
     /// Returns all components that they [`declare`](Self::declare) for a network.
     pub fn components(&self, network: &Name) -> impl Iterator<Item = &'a str> {
-        self.by_component.keys().copied().filter(move |component| self.declare(component, network))
+        let known = self.by_component.keys().copied().chain([former::COMPONENT]);
+        known.filter(move |component| self.declare(component, network))
     }
 }
 

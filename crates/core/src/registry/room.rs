@@ -15,6 +15,7 @@ use super::{
     component::{Declarers, components, lacked_component, names_components},
     labels::serves,
     policy::{PolicyCommand, has_announced_stop, keeps_serving, of_partition, reserved_against},
+    set::former,
     standbys::promotable,
     unsettled::{owned_by, started_unsettled},
 };
@@ -50,14 +51,24 @@ pub struct Room<'a> {
     arrivals: BTreeMap<Name, Arrivals>,
     /// By network, once one of its grouped partitions was checked.
     groups: BTreeMap<Name, Groups>,
-    /// The active workers of each set, and under `None` those of the whole cluster. Each list is read on first use.
-    active: BTreeMap<Option<Name>, OnceCell<Candidates<'a>>>,
+    /// The active workers of each fleet, once it was searched.
+    active: BTreeMap<Fleet, OnceCell<Candidates<'a>>>,
     /// Active workers that are treated as drained.
     drained: &'a [Name],
     declarers: OnceCell<Declarers<'a>>,
 }
 
 type Candidates<'a> = Vec<(Name, &'a Worker)>;
+
+/// The workers among which a partition's next owner must be.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Fleet {
+    /// Those of a set that is a record.
+    Set(Name),
+    /// Those that are dedicated to no set.
+    Shared,
+    All,
+}
 
 #[derive(Debug, Clone, Default)]
 struct Arrivals {
@@ -80,8 +91,7 @@ struct Seeker<'a> {
     id: PartitionId,
     partition: &'a Partition,
     network: Option<&'a Network>,
-    /// Its set, if that is a record. Only the workers of that set can take it.
-    set: Option<Name>,
+    fleet: Fleet,
     /// The other members of its groups, each with a worker that it is on or moves to.
     rivals: Vec<(PartitionId, Name)>,
     needs_zone: bool,
@@ -262,15 +272,21 @@ impl<'a> Room<'a> {
         let state = self.state;
         let partition: &Partition = state.partition(id)?;
         let network = state.value::<Network>(&Key::network(&id.network));
-        let is_of_set = network.is_none() && state.get(&Key::set(&id.network)).is_some();
-        let set = is_of_set.then(|| id.network.clone());
-        self.active.entry(set.clone()).or_default();
+        let is_dataflow = |network: &Network| {
+            components(&network.spec, &partition.processes).any(|used| used != former::COMPONENT)
+        };
+        let fleet = match network {
+            Some(network) if is_dataflow(network) => Fleet::Shared,
+            None if state.get(&Key::set(&id.network)).is_some() => Fleet::Set(id.network.clone()),
+            _ => Fleet::All,
+        };
+        self.active.entry(fleet.clone()).or_default();
 
         let mut seeker = Seeker {
             id: id.clone(),
             partition,
             network,
-            set,
+            fleet,
             rivals: Vec::new(),
             needs_zone: false,
         };
@@ -298,9 +314,10 @@ impl<'a> Room<'a> {
             worker.state == WorkerState::Active && !self.drained.contains(name)
         };
         let state = self.state;
-        let active = self.active[&seeker.set].get_or_init(|| match &seeker.set {
-            Some(set) => state.live_workers_of(set).filter(is_active).collect(),
-            None => state.live_workers().filter(is_active).collect(),
+        let active = self.active[&seeker.fleet].get_or_init(|| match &seeker.fleet {
+            Fleet::Set(set) => state.live_workers_of(set).filter(is_active).collect(),
+            Fleet::Shared => state.shared_workers().filter(is_active).collect(),
+            Fleet::All => state.live_workers().filter(is_active).collect(),
         });
         let owner = seeker.partition.owner.as_ref().map(|owner| &owner.worker);
         let fitting = active.iter().filter(move |(name, worker)| {

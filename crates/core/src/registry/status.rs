@@ -115,6 +115,8 @@ pub enum Report {
     Kept(Epoch),
     /// It has discarded unsaved state of the partition, for this reason. It may not own the partition any more.
     StateLost(String),
+    /// It has stopped for good, and releases the partition whether or not it is asked to.
+    Stopped(Epoch),
 }
 
 impl Report {
@@ -126,7 +128,8 @@ impl Report {
             | Self::Kept(_)
             | Self::Standby(..)
             | Self::Lagging(..)
-            | Self::Released(..) => "",
+            | Self::Released(..)
+            | Self::Stopped(_) => "",
             Self::Failed(_, error)
             | Self::SaveFailed(_, error)
             | Self::TaskFailed(_, error)

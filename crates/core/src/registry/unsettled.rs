@@ -63,14 +63,34 @@ pub fn started_unsettled(state: &State) -> impl Iterator<Item = Found<'_, Partit
     state.in_use.unsettled.started.iter().filter_map(|(key, ())| find(state, key))
 }
 
+/// Like [`started_unsettled`], for one set or network.
+pub fn started_unsettled_in<'a>(
+    state: &'a State,
+    network: &Name,
+) -> impl Iterator<Item = Found<'a, Partition>> + use<'a> {
+    partitions_in(state, &state.in_use.unsettled.started, network)
+}
+
 /// Returns the partitions of one set or network that are unowned, moving or deleted.
 pub fn unsettled_in<'a>(
     state: &'a State,
     network: &Name,
-) -> impl Iterator<Item = &'a Partition> + use<'a> {
-    let range = KeyRange::in_network(Partition::KIND, network);
-    let keys = state.in_use.unsettled.all.iter_from(&range.first());
-    keys.take_while(move |(key, ())| range.contains(key)).filter_map(|(key, ())| state.value(key))
+) -> impl Iterator<Item = Found<'a, Partition>> + use<'a> {
+    partitions_in(state, &state.in_use.unsettled.all, network)
+}
+
+/// Returns the sets and networks that have unsettled partitions. Reads one key of each.
+#[must_use]
+pub fn with_unsettled(state: &State) -> Vec<Name> {
+    let mut names = Vec::new();
+    let mut start = Key { kind: Partition::KIND, bytes: Bytes::new() };
+    loop {
+        let first = state.in_use.unsettled.all.iter_from(&start).next();
+        let Some(id) = first.and_then(|(key, ())| key.as_partition()) else { return names };
+        // The keys of its partitions begin with `NAME/`, and `0` is the character after the slash.
+        start.bytes = format!("{}0", id.network).into();
+        names.push(id.network);
+    }
 }
 
 /// Returns the partitions that a worker owns, including those being released, in key order.
@@ -80,6 +100,16 @@ pub fn owned_by<'a>(state: &'a State, worker: &Name) -> impl Iterator<Item = Fou
     // Several workers may share a session.
     keys.filter_map(|key| find::<Partition>(state, key))
         .filter(move |(.., it)| it.owner.as_ref().is_some_and(|owner| owner.worker == *worker))
+}
+
+fn partitions_in<'a>(
+    state: &'a State,
+    index: &'a KeyMap<()>,
+    network: &Name,
+) -> impl Iterator<Item = Found<'a, Partition>> + use<'a> {
+    let range = KeyRange::in_network(Partition::KIND, network);
+    let keys = index.iter_from(&range.first());
+    keys.take_while(move |(key, ())| range.contains(key)).filter_map(|(key, ())| find(state, key))
 }
 
 fn find<'a, T: RecordValue>(state: &'a State, key: &'a Key) -> Option<Found<'a, T>> {

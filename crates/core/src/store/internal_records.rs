@@ -68,14 +68,18 @@ impl InternalRecords {
         older.records.diff(&self.records).map(key).collect()
     }
 
-    /// Stores or deletes a record.
-    pub(crate) fn write(&mut self, key: Key, record: Option<Arc<Versioned<Record>>>) {
-        let before = hash::optional(&key, self.records.get(&key).map(Arc::as_ref));
-        self.sum =
-            self.sum.wrapping_sub(before).wrapping_add(hash::optional(&key, record.as_deref()));
-        match record {
-            Some(record) => self.records.insert(key, record),
+    /// Stores or deletes a record, and returns the one that it replaces.
+    pub(crate) fn write(
+        &mut self,
+        key: Key,
+        record: Option<Arc<Versioned<Record>>>,
+    ) -> Option<Arc<Versioned<Record>>> {
+        self.sum = self.sum.wrapping_add(hash::optional(&key, record.as_deref()));
+        let before = match record {
+            Some(record) => self.records.insert(key.clone(), record),
             None => self.records.remove(&key),
         };
+        self.sum = self.sum.wrapping_sub(hash::optional(&key, before.as_deref()));
+        before
     }
 }

@@ -29,7 +29,7 @@ use crate::{
         connection::{Connection, ConnectionStatus},
     },
     keys::expiry::Deadlines,
-    registry::{policy::PolicyRecord, workers::Workers},
+    registry::{policy::PolicyIndex, workers::Workers},
     sessions::{requests::Requests, session_records::SessionRecords},
     store::{
         command::Origin,
@@ -86,10 +86,8 @@ pub struct State {
     pub(crate) quotas: Quotas,
     /// What the ownership policies remember.
     pub(crate) policies: InternalRecords,
-    /// The policy records of the partitions that are in an operation or in trouble. Derived from `policies`.
-    pub(crate) active_policies: imbl::OrdMap<PartitionId, Arc<PolicyRecord>>,
-    /// The workers that are reserved by a pin, each with its partition. Derived from `policies`.
-    pub(crate) reserved: imbl::OrdMap<Name, PartitionId>,
+    /// Derived from `policies`.
+    pub(crate) policy_index: PolicyIndex,
     /// The summary of the deletions that have left the history.
     pub(crate) deletions: InternalRecords,
     /// The sessions that provisional ids have opened.
@@ -127,8 +125,7 @@ impl State {
             in_use: Usage::default(),
             quotas: Quotas::default(),
             policies: InternalRecords::default(),
-            active_policies: imbl::OrdMap::new(),
-            reserved: imbl::OrdMap::new(),
+            policy_index: PolicyIndex::default(),
             deletions: InternalRecords::default(),
             provisional_ids: InternalRecords::default(),
             deadlines: Deadlines::default(),

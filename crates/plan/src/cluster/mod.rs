@@ -20,7 +20,7 @@ pub(crate) mod explanations;
 pub(crate) mod holds;
 pub(crate) mod moves;
 pub(crate) mod placement;
-mod policy;
+pub(crate) mod policy;
 pub(crate) mod view;
 
 pub use balancing::rebalance::rebalance;

@@ -4,6 +4,25 @@ use quorate_core::Settings;
 
 use crate::partitioning::multilevel::Tolerance;
 
+/// The settings that views, holds and plans read. A change of another leaves every plan as it is.
+pub const PLACEMENT_SETTINGS: [&str; 15] = [
+    "balance_above_ppm",
+    "balance_below_ppm",
+    "balance_cooldown_ms",
+    "balance_enabled",
+    "balance_gain_ppm_min",
+    "balance_interval_ms",
+    "balance_moved_load_ppm_max",
+    "balance_moved_ppm_max",
+    "maintenance",
+    "partition_crash_backoff",
+    "partition_link_avoidance",
+    "partition_mass_loss_limit",
+    "session_record_bytes_max",
+    "session_records_max",
+    "worker_partitions_max",
+];
+
 /// The tolerances and move budgets of a placement plan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BalancePolicy {

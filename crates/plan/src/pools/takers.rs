@@ -5,20 +5,24 @@
 //!
 //! The exception is a partition that is held for its former owner's return, as in a restart grace.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
     Name, Partition, PartitionId, PartitionState, State, internal::policy::of_partition,
 };
 
 use super::vacancies::{Vacancies, unowned_in};
-use crate::cluster::holds::{Cause, Holds};
+use crate::cluster::{
+    holds::{Cause, Holds},
+    view::selection::Selection,
+};
 
 /// Reads workers and holds only when it is asked, so that a pool without partitions pays nothing.
 pub(super) struct Takers<'a> {
     state: &'a State,
     now_ms: u64,
-    holds: Option<Holds>,
+    /// By set or network.
+    holds: BTreeMap<Name, Holds>,
     /// The room that workers have now.
     free: Option<Vacancies<'a>>,
     /// The unowned partitions that have their grants.
@@ -32,7 +36,15 @@ pub(super) struct Takers<'a> {
 impl<'a> Takers<'a> {
     pub(super) fn new(state: &'a State, now_ms: u64) -> Self {
         let granted = BTreeSet::new();
-        Self { state, now_ms, holds: None, free: None, granted, left: None, next_ms: None }
+        Self {
+            state,
+            now_ms,
+            holds: BTreeMap::new(),
+            free: None,
+            granted,
+            left: None,
+            next_ms: None,
+        }
     }
 
     /// Returns whether an unowned partition keeps its grant. If so, it counts as having a place.
@@ -100,7 +112,9 @@ impl<'a> Takers<'a> {
         if !of_partition(self.state, id).is_some_and(|facts| facts.may_wait) {
             return false;
         }
-        let holds = self.holds.get_or_insert_with(|| Holds::of(self.state, self.now_ms));
+        let (state, now_ms) = (self.state, self.now_ms);
+        let decide = |name: &Name| Holds::within(state, &Selection::around(state, [name]), now_ms);
+        let holds = self.holds.entry(id.network.clone()).or_insert_with_key(decide);
         let grace = holds
             .held
             .get(id)

@@ -81,6 +81,7 @@ impl Weight {
                 Probe { state, left: READ_PROBED_MAX }.etcd(txn)
             }
             Command::CloseSession { id } => probe.session(*id),
+            Command::Policy(PolicyCommand::Report(_, reports)) => reports.len() as u64 * 2 * CHANGE,
             Command::DeleteNetwork { name } => [Kind::Partition, Kind::Connection]
                 .map(|kind| probe.sum(&KeyRange::in_network(kind, name), usize::MAX, |_| CHANGE))
                 .iter()

@@ -10,6 +10,7 @@ mod edges;
 mod interface;
 mod manifests;
 mod modules;
+mod settings;
 mod sources;
 
 use std::path::{Path, PathBuf};
@@ -38,6 +39,11 @@ fn crates_depend_only_along_the_edges_of_the_architecture() {
 #[test]
 fn the_modules_of_the_coordinator_use_each_other_in_one_direction() {
     report("order of modules", &modules::violations(&root()));
+}
+
+#[test]
+fn the_settings_that_plans_read_are_listed() {
+    report("PLACEMENT_SETTINGS", &settings::violations(&root()));
 }
 
 #[test]

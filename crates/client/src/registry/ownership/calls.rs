@@ -82,9 +82,8 @@ impl Operation for ReportPartitions {
                 Report::TaskFailed(epoch, _) => (ReportType::TaskFailed, Some(*epoch)),
                 Report::Kept(epoch) => (ReportType::StateKept, Some(*epoch)),
                 Report::StateLost(_) => (ReportType::StateLost, None),
-                Report::Released(..) => {
-                    unreachable!("the library releases with `PartitionService.Release`")
-                }
+                Report::Stopped(epoch) => (ReportType::Stopped, Some(*epoch)),
+                Report::Released(..) => unreachable!("only heartbeats release on a condition"),
             };
             let mut message = v1::PartitionReport::default();
             (message.partition, message.error) = (id.to_string(), report.error().to_owned());

@@ -2,7 +2,7 @@
 
 use std::{collections::VecDeque, time::Duration};
 
-use futures::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
+use futures::{StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use quorate_core::{Filter, Kind, Name, PartitionId, store::mutation::InternalMutation};
 use quorate_platform::log;
 use quorate_proto::convert::{Start, WatchEvent};
@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use super::{
     OwnedPartition, OwnershipEvent, holdings::Holdings, is_in_doubt, registration::RETRY_AFTER,
+    releases::Releases,
 };
 use crate::{
     call::Call,
@@ -30,7 +31,7 @@ pub(super) struct Incarnation {
     watch: Watch,
     has_replicas: bool,
     pub(super) holdings: Holdings,
-    releases: FuturesUnordered<BoxFuture<'static, (OwnedPartition, Result<(), Error>)>>,
+    releases: Releases,
     /// Reports of finished warm-ups.
     reports: FuturesUnordered<BoxFuture<'static, ()>>,
     /// Events not yet delivered to the caller: at most those from one watch message.
@@ -71,6 +72,7 @@ impl Incarnation {
         let watch = watch(&client, &worker, kinds(has_replicas));
         let mut holdings = Holdings::new(worker.clone(), session.lease().clone());
         holdings.warms_up = warms_up;
+        let releases = Releases::new(client.clone(), session.id());
 
         Self {
             client,
@@ -79,7 +81,7 @@ impl Incarnation {
             watch,
             has_replicas,
             holdings,
-            releases: FuturesUnordered::new(),
+            releases,
             reports: FuturesUnordered::new(),
             events: VecDeque::new(),
             suspension: None,
@@ -132,12 +134,20 @@ impl Incarnation {
                         self.restart_watch();
                     }
                 },
-                Some((partition, released)) = self.releases.next() => {
-                    if let Err(error) = released {
-                        self.send_release(partition);
+                outcomes = self.releases.next() => {
+                    let mut failure = None;
+                    for (partition, released) in outcomes {
+                        match released {
+                            Ok(()) => self.events.extend(self.holdings.released(partition)),
+                            Err(error) => {
+                                self.releases.push(partition);
+                                failure = Some(error);
+                            }
+                        }
+                    }
+                    if let Some(error) = failure {
                         return Err(error);
                     }
-                    self.events.extend(self.holdings.released(partition));
                 }
                 Some(()) = self.reports.next() => {}
                 never = when_some(self.witness.as_mut()) => match never {},
@@ -200,7 +210,7 @@ impl Incarnation {
     /// Starts releasing a partition that the caller has stopped.
     pub(super) fn release(&mut self, partition: &OwnedPartition) {
         if self.holdings.stopped(partition) {
-            self.send_release(partition.clone());
+            self.releases.push(partition.clone());
         }
     }
 
@@ -223,15 +233,6 @@ impl Incarnation {
                 tokio::time::sleep(RETRY_AFTER).await;
             }
         }));
-    }
-
-    fn send_release(&mut self, partition: OwnedPartition) {
-        let client = self.client.clone();
-        let release = async move {
-            let released = client.release_for_certain(partition.id(), partition.epoch()).await;
-            (partition, released)
-        };
-        self.releases.push(release.boxed());
     }
 
     /// Deregisters the worker and closes its session. All processes must have stopped.

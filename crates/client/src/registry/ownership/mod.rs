@@ -93,6 +93,7 @@ pub(crate) mod lifecycle;
 pub(crate) mod outbox;
 pub(crate) mod partition;
 mod registration;
+mod releases;
 pub(crate) mod run_lock;
 pub(crate) mod witness;
 mod writes;

@@ -5,9 +5,11 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use parking_lot::Mutex;
 use quorate_client::{Client, OwnedPartition, OwnershipEvent, SessionOptions, WorkerProfile};
-use quorate_core::{Epoch, MemberId, Name, NetworkSpec, PartitionId, PartitionPolicy, Process};
+use quorate_core::{
+    Epoch, Kind, Level, MemberId, Name, NetworkSpec, PartitionId, PartitionPolicy, Process,
+};
 use quorate_testkit::{
-    SimCluster,
+    SimCluster, SimOptions,
     internal::{SimProgram, simulated, until},
 };
 use tokio::{sync::mpsc, task::JoinHandle};
@@ -147,4 +149,32 @@ async fn workers_run_the_partitions_that_they_own_and_never_the_same_one() {
     second.await.unwrap();
     board.until(&client, "both have left", Runs::is_empty).await;
     assert_eq!(client.list_workers().await.unwrap().value, []);
+}
+
+/// Returns how many revisions a worker needs to release six partitions of a deleted network.
+async fn revisions_of_six_releases(level: Level) -> u64 {
+    let options = SimOptions { members: 1, ..SimOptions::default() };
+    let cluster = SimCluster::start_at(level, options).await.unwrap();
+    cluster.wait_until_serving().await;
+    let (client, board, net) = (cluster.client(), Board::default(), name("net"));
+    client.apply_network(&net, network(6)).await.unwrap();
+    let (_stay, _running) = worker(&cluster.program(), name("w"), board.clone());
+    board.until(&client, "the worker has all", |runs| runs.len() == 6).await;
+
+    let deleted = client.delete_network(&net).await.unwrap().revision();
+    board.until(&client, "all are released", Runs::is_empty).await;
+    let view = cluster.coordinator(MemberId(1)).unwrap().view();
+    let releases = view.state.history().from(deleted.next());
+    releases.filter(|event| event.changes.iter().any(|it| it.key.kind == Kind::Partition)).count()
+        as u64
+}
+
+#[tokio::test(crate = "simulated")]
+async fn partitions_that_stop_together_are_released_in_one_write() {
+    assert_eq!(revisions_of_six_releases(Level::NEWEST).await, 1);
+}
+
+#[tokio::test(crate = "simulated")]
+async fn a_cluster_of_the_last_release_gets_one_release_for_each_partition() {
+    assert_eq!(revisions_of_six_releases(Level::SERVED_MIN).await, 6);
 }

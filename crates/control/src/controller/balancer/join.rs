@@ -1,7 +1,7 @@
 //! Gives each worker the share that it is owed, regardless of cooldowns and move budgets, and records when it has it.
 //!
-//! Plans only while a worker is due ([`Joins`]) or uneven, and then only after workers or owners have
-//! changed. Any other write costs one read of its event.
+//! Plans a scope only while one of its workers is due ([`Joins`]) or uneven, and then only after its workers, owners or policy
+//! records have changed. Any other write costs one read of its event.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -9,31 +9,30 @@ use std::{
 };
 
 use quorate_core::{
-    Command, Key, Name, SessionId, State,
+    Command, Key, Name, Revision, SessionId, State,
     internal::{
         owned_by,
-        policy::{PolicyCommand, active, digest, is_served, plans_shares},
-        started_unsettled,
+        policy::{PolicyCommand, is_served, plans_shares},
         timing::RETRY_MS,
     },
     registry::plan::{Basis, Move},
     store::rejection::Reason,
 };
-use quorate_plan::internal::{FleetViews, Gate, Holds, Joiners, Scope};
+use quorate_plan::internal::{FleetViews, Gate, Holds, Joiners, Scope, Selection};
 
 use super::{act, joins::Joins};
 use crate::{
     activity::MoveCause,
     controller::{
-        followed::Followed,
+        changes,
+        followed::{Followed, PolicyChanges},
         runner::{Action, ActionCount, Batch, Outcome},
+        scheduler::PARTITIONS_MAX,
     },
 };
 
-/// Maximum number of moves in one command.
-const MOVES_MAX: usize = 10_000;
 /// Maximum number of commands in one pass. It bounds the retries while a limit refuses them.
-const COMMANDS_MAX: usize = 8;
+const COMMANDS_MAX: usize = 128;
 /// Maximum number of moves that the reason of a command describes.
 const DESCRIBED_MAX: usize = 4;
 
@@ -47,11 +46,12 @@ pub(super) struct Shares {
     views: Followed<FleetViews>,
     /// When each of them was last used. They take twice the memory of any other view, and are needed only while workers join.
     used_ms: BTreeMap<Scope, u64>,
-    /// Whether the last plan was empty and nothing relevant has changed since.
-    is_settled: bool,
-    /// The digest of the policy records, if a worker of the last plan must wait.
-    awaited: Option<u64>,
-    batch: Batch<MOVES_MAX>,
+    /// The scopes whose due workers must wait: their last plan was empty, and nothing in them has changed since. Each periodic
+    /// pass clears it, since a wait can also end with time.
+    waiting: BTreeSet<Scope>,
+    /// Followed only while there are such.
+    policies: PolicyChanges,
+    batch: Batch<PARTITIONS_MAX>,
 }
 
 impl Shares {
@@ -62,11 +62,41 @@ impl Shares {
             self.views.retain(|scope| self.used_ms.contains_key(scope));
         }
         self.views.follow(state);
-        let changed = self.joins.follow(state, now_ms, is_periodic);
+        let seen = self.joins.seen();
+        self.joins.follow(state, now_ms, is_periodic);
         let joiners = self.joins.joiners(state, now_ms);
-        self.is_settled &= !changed && joiners.due.is_subset(&self.joiners.due);
-        self.is_settled &= self.awaited.is_none_or(|it| !is_periodic && it == digest(state));
+
+        if is_periodic {
+            self.waiting.clear();
+        }
+        if self.waiting.is_empty() {
+            self.policies = PolicyChanges::default();
+        } else {
+            self.end_waits(state, seen, &(&joiners.due - &self.joiners.due));
+        }
         self.joiners = joiners;
+    }
+
+    /// Ends the waits of the scopes that have changed after `seen`, or have one of the `newly_due` workers.
+    fn end_waits(&mut self, state: &State, seen: Revision, newly_due: &BTreeSet<Name>) {
+        let Some(changes) = changes::since(state, seen) else { return self.waiting.clear() };
+        let scopes = self.views.scopes();
+        for change in changes {
+            if change.is_placement_setting() {
+                self.waiting.clear();
+            } else if let Some(id) = change.key.as_partition() {
+                self.waiting.remove(scopes.of_network(&id.network));
+            }
+            for worker in change.workers() {
+                self.waiting.remove(scopes.of_worker(worker));
+            }
+        }
+        for worker in newly_due.iter().filter_map(|name| state.worker(name)) {
+            self.waiting.remove(scopes.of_worker(worker));
+        }
+        for scope in self.policies.follow(state, scopes) {
+            self.waiting.remove(&scope);
+        }
     }
 
     /// Lets the next plan even out the fleets of these workers.
@@ -76,26 +106,42 @@ impl Shares {
         }
     }
 
-    pub(super) fn has_work(&self) -> bool {
-        !self.uneven.is_empty() || (!self.is_settled && !self.joiners.due.is_empty())
+    pub(super) fn has_work(&self, state: &State) -> bool {
+        !self.uneven.is_empty() || !self.due_scopes(state).is_empty()
+    }
+
+    /// Returns the workers that are due, by scope, except in the scopes that wait.
+    fn due_scopes(&self, state: &State) -> BTreeMap<Scope, BTreeSet<Name>> {
+        let mut due = BTreeMap::<Scope, BTreeSet<Name>>::new();
+        for name in &self.joiners.due {
+            let Some(worker) = state.worker(name) else { continue };
+            let scope = self.views.scopes().of_worker(worker);
+            if !self.waiting.contains(scope) {
+                due.entry(scope.clone()).or_default().insert(name.clone());
+            }
+        }
+        due
     }
 
     pub(super) fn plan(&mut self, state: &State, now_ms: u64) -> Vec<Action> {
-        self.is_settled = true;
         self.joiners.uneven = std::mem::take(&mut self.uneven);
-        let holds = Holds::of(state, now_ms);
-        let lacking = self.joiners.due.union(&self.joiners.uneven);
-        let workers = lacking.filter_map(|name| state.worker(name));
-        let scopes: BTreeSet<Scope> =
-            workers.map(|worker| self.views.scopes().of_worker(worker)).collect();
+        let due = self.due_scopes(state);
+        let uneven = self.joiners.uneven.iter().filter_map(|name| state.worker(name));
+        let uneven = uneven.map(|worker| self.views.scopes().of_worker(worker));
+        let mut scopes: BTreeSet<Scope> = uneven.chain(due.keys()).cloned().collect();
 
         let mut moves = Vec::new();
-        let mut waiting = holds.closed.clone();
+        let mut with_shares = Vec::new();
         let mut clusters = Vec::new();
         for (scope, views) in self.views.current(state, &scopes) {
             self.used_ms.insert(scope.clone(), now_ms);
+            let selection = FleetViews::cluster(views).selection().clone();
+            let holds = Holds::within(state, &selection, now_ms);
             let plan = views.share_under(state, &self.joiners, &holds);
-            waiting.extend(plan.unsettled);
+            if let Some(due) = due.get(scope) {
+                let candidates = &(due - &plan.unsettled) - &holds.closed;
+                with_shares.extend(settled(state, &selection, &candidates));
+            }
             if !plan.moves.is_empty() {
                 moves.extend(plan.moves);
                 clusters.push(FleetViews::cluster(views));
@@ -106,13 +152,22 @@ impl Shares {
             moves.retain(|planned| gate.accepts(planned));
         }
 
-        let settled = settled(state, &(&self.joiners.due - &waiting));
-        self.awaited = (settled.len() < self.joiners.due.len()).then(|| digest(state));
-        self.is_settled = moves.is_empty() && settled.is_empty();
+        // A command may be refused, so its scope is planned again.
+        let known = self.views.scopes();
+        for planned in &moves {
+            scopes.remove(known.of_network(&planned.partition.network));
+        }
+        for worker in with_shares.iter().filter_map(|(name, _)| state.worker(name)) {
+            scopes.remove(known.of_worker(worker));
+        }
+        self.waiting.append(&mut scopes);
+        if !self.waiting.is_empty() {
+            self.policies = PolicyChanges::since(state);
+        }
 
         let batches = moves.chunks(self.batch.size(state.settings(), 1)).take(COMMANDS_MAX);
         let mut acts: Vec<Action> = batches.map(|moves| command(state, moves)).collect();
-        acts.extend(settled.chunks(MOVES_MAX).map(settle));
+        acts.extend(with_shares.chunks(PARTITIONS_MAX).map(settle));
         acts
     }
 
@@ -129,9 +184,13 @@ impl Shares {
 }
 
 /// Returns those of `workers` that serve all that was planned for them.
-fn settled(state: &State, workers: &BTreeSet<Name>) -> Vec<(Name, SessionId)> {
+fn settled(
+    state: &State,
+    selection: &Selection,
+    workers: &BTreeSet<Name>,
+) -> Vec<(Name, SessionId)> {
     let targets: BTreeSet<&Name> =
-        started_unsettled(state).filter_map(|(.., it)| it.target.as_ref()).collect();
+        selection.started_unsettled(state).filter_map(|(_, it)| it.target.as_ref()).collect();
     let mut settled = Vec::new();
     for name in workers.iter().filter(|name| !targets.contains(name)) {
         let Some(session) = state.worker(name).and_then(|worker| worker.session) else { continue };
@@ -139,7 +198,7 @@ fn settled(state: &State, workers: &BTreeSet<Name>) -> Vec<(Name, SessionId)> {
         let has_share = match owned.peek() {
             Some(_) => owned.all(|id| is_served(state, &id)),
             // An empty worker is owed nothing, unless it is empty because it cannot load.
-            None => !has_left_unserved(state, session),
+            None => !has_left_unserved(state, selection, session),
         };
         if has_share {
             settled.push((name.clone(), session));
@@ -149,8 +208,9 @@ fn settled(state: &State, workers: &BTreeSet<Name>) -> Vec<(Name, SessionId)> {
 }
 
 /// Returns whether a session has failed with several partitions that are still unserved. A single one may fail everywhere.
-fn has_left_unserved(state: &State, session: SessionId) -> bool {
-    let failed = active(state).filter(|(_, facts)| facts.failures.sessions.contains(&session));
+fn has_left_unserved(state: &State, selection: &Selection, session: SessionId) -> bool {
+    let failed =
+        selection.active(state).filter(|(_, facts)| facts.failures.sessions.contains(&session));
     failed.filter(|(id, _)| !is_served(state, id)).count() > 1
 }
 

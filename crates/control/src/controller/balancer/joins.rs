@@ -64,37 +64,37 @@ struct Departure {
 }
 
 impl Joins {
-    /// Reads the new events. Returns whether they may have changed a worker's share or a
-    /// partition's owner.
-    pub(super) fn follow(&mut self, state: &State, now_ms: u64, is_periodic: bool) -> bool {
+    /// Returns the last revision that was read.
+    pub(super) fn seen(&self) -> Revision {
+        self.seen
+    }
+
+    /// Reads the new events.
+    pub(super) fn follow(&mut self, state: &State, now_ms: u64, is_periodic: bool) {
         let from = self.seen.next().max(state.history().oldest());
-        let mut changed = from > self.seen.next();
         // Absolute, because the clock may have been set back.
         let is_recent = |at_ms: u64| now_ms.abs_diff(at_ms) < AVOID_MS;
         for event in state.history().from(from).filter(|event| is_recent(event.time_ms)) {
             let is_drain = event.changes.iter().any(|change| change.key.kind == Kind::Worker);
-            event.changes.iter().for_each(|change| changed |= self.read(event, is_drain, change));
+            event.changes.iter().for_each(|change| self.read(event, is_drain, change));
         }
         self.seen = state.revision();
 
         let cooldown_ms = state.settings().balance_cooldown_ms.max(PATIENCE_MS);
         self.pinned.retain(|_, at_ms| now_ms.abs_diff(*at_ms) < cooldown_ms);
         self.arranged.retain(|id| self.pinned.contains_key(id));
+
+        // A failure also makes a worker owed, and no event shows that. Only periodic passes read all workers.
         let is_active = |name: &Name| state.worker(name).is_some_and(|it| is_active(it));
-        if changed {
-            self.joins.retain(|name, join| is_recent(join.at_ms) && is_active(name));
+        if is_periodic {
+            self.owed = state.live_workers().map(|(name, _)| name).collect();
+            self.joins.retain(|name, join| is_recent(join.at_ms) && self.owed.contains(name));
             self.departures.retain(|_, departures| {
                 departures.retain(|departure| is_recent(departure.at_ms));
                 !departures.is_empty()
             });
         }
-
-        // A failure also makes a worker owed, and no event shows that. Only periodic passes read all workers.
-        if is_periodic {
-            self.owed = state.live_workers().map(|(name, _)| name).collect();
-        }
-        self.owed.retain(|name| is_active(name) && is_owed(state, name));
-        changed
+        self.owed.retain(|name| is_owed(state, name) && is_active(name));
     }
 
     /// Classifies the workers that are owed their share as expected, unstable or due.
@@ -154,33 +154,22 @@ impl Joins {
         baselines
     }
 
-    fn read(&mut self, event: &Event, is_drain: bool, change: &Change) -> bool {
+    fn read(&mut self, event: &Event, is_drain: bool, change: &Change) {
         let (before, after) = (change.previous.as_deref(), change.current.as_deref());
-        match change.key.kind {
-            Kind::Worker => {
-                if let Some(name) = change.key.id::<Worker>() {
-                    self.read_worker(name, event.time_ms, value(before), value(after));
-                }
-                true
+        if let Some(name) = change.key.id::<Worker>() {
+            self.read_worker(name, event.time_ms, value(before), value(after));
+        } else if let Some(records) = value(before).zip(value(after))
+            && let Some(id) = change.key.as_partition()
+        {
+            // The scheduler names a target too, when a standby takes over from a draining owner.
+            let is_automatic =
+                ControllerName::ALL.iter().any(|it| *it.as_str() == *event.origin.label);
+            if has_failed(records) {
+                // It will not stay where an operator has put it.
+                self.pinned.remove(&id);
+            } else if !is_automatic && !is_drain {
+                self.read_partition(id, event.time_ms, records);
             }
-            Kind::Partition => {
-                // The scheduler names a target too, when a standby takes over from a draining owner.
-                let is_automatic =
-                    ControllerName::ALL.iter().any(|it| *it.as_str() == *event.origin.label);
-                if let Some(records) = value(before).zip(value(after))
-                    && let Some(id) = change.key.as_partition()
-                {
-                    if has_failed(records) {
-                        // It will not stay where an operator has put it.
-                        self.pinned.remove(&id);
-                    } else if !is_automatic && !is_drain {
-                        self.read_partition(id, event.time_ms, records);
-                    }
-                }
-                true
-            }
-            Kind::Setting => true,
-            _ => false,
         }
     }
 
@@ -207,7 +196,7 @@ impl Joins {
                 let crashed = after.is_some_and(|worker| worker.state == WorkerState::Down);
                 let points = if crashed { CRASH_POINTS } else { LEAVE_POINTS };
                 let run_ms =
-                    self.joins.get(&name).map_or(AVOID_MS, |join| at_ms.abs_diff(join.at_ms));
+                    self.joins.remove(&name).map_or(AVOID_MS, |join| at_ms.abs_diff(join.at_ms));
                 self.departures.entry(name).or_default().push(Departure { at_ms, points, run_ms });
                 self.arranged.clear();
             }

@@ -70,13 +70,16 @@ impl Ledgers {
     /// Returns the scopes in which something may have to move, with their ledgers up to date. The caller must plan each.
     pub(super) fn due(&mut self, state: &State) -> Vec<Due<'_>> {
         self.ledgers.read(state);
-        let scopes = self.ledgers.scopes().clone();
-        self.ledgers.retain(|scope| !scopes.lacks_workers(scope));
-        self.hot.retain(|scope, _| !scopes.lacks_workers(scope));
+        let scopes = self.ledgers.scopes();
+        let with_new_policies = self.policies.follow(state, scopes);
+        // Nothing can be planned for sets without workers.
+        let with_workers = state.sets_with_workers().map(|set| scopes.of_network(set));
+        let planned: BTreeSet<Scope> = with_workers.chain([&Scope::Shared]).cloned().collect();
+        self.ledgers.retain(|scope| planned.contains(scope));
+        self.hot.retain(|scope, _| planned.contains(scope));
 
-        let with_new_policies = self.policies.follow(state, &scopes);
         let mut due = BTreeSet::new();
-        for scope in scopes.all().filter(|scope| !scopes.lacks_workers(scope)) {
+        for scope in planned {
             let is_settled = self.ledgers.unchanged(&scope).is_some_and(|ledger| ledger.is_settled);
             if !is_settled || with_new_policies.contains(&scope) {
                 self.hot.entry(scope.clone()).or_default();
@@ -250,7 +253,7 @@ impl Ledgers {
     /// Prints the view of each scope that is up to date.
     pub(super) fn printed_views(&self) -> Vec<String> {
         let ledgers =
-            self.ledgers.scopes().all().filter_map(|scope| self.ledgers.unchanged(&scope));
+            self.ledgers.scopes().all().filter_map(|(scope, _)| self.ledgers.unchanged(scope));
         ledgers.map(|ledger| format!("{:?}", ledger.view)).collect()
     }
 }

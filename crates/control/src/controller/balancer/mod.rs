@@ -38,7 +38,6 @@ use self::{join::Shares, joins::Joins, ledger::Ledgers};
 use super::{
     changes,
     runner::{Action, ActionCount, Controller, Now, Outcome, Pace, Plan, held},
-    scheduler::PARTITIONS_MAX,
     timeline::Timeline,
 };
 use crate::{
@@ -48,6 +47,9 @@ use crate::{
 
 /// Maximum number of moves retried one by one after a limit rejects the whole batch.
 const SINGLE_RETRIES_MAX: usize = 8;
+
+/// With more unowned partitions than this, the scheduler has a backlog.
+const BACKLOG_MIN: usize = 1_000;
 
 /// The controller that periodically rebalances partitions across workers.
 #[derive(Debug, Default)]
@@ -59,7 +61,7 @@ pub(super) struct Balancer {
     ledgers: Ledgers,
     /// When this coordinator began to lead, on its monotonic clock.
     leads_since_ms: Option<u64>,
-    /// Since when more partitions are unowned than one command grants, on the same clock.
+    /// Since when the scheduler has a backlog, on the same clock.
     backlog_since_ms: Option<u64>,
     shares: Shares,
     /// Whether the timer has fired since the last pass.
@@ -94,7 +96,7 @@ impl Controller for Balancer {
         self.is_periodic = std::mem::take(&mut self.has_ticked);
         self.shares.follow(state, now.unix_ms, self.is_periodic);
         if !self.is_periodic {
-            return self.shares.has_work();
+            return self.shares.has_work(state);
         }
 
         self.leads_since_ms.get_or_insert(now.elapsed_ms);
@@ -160,7 +162,7 @@ impl Balancer {
     /// Returns whether a backlog of grants goes first. That ends after [`RETRY_MS`], since its partitions may fit nowhere.
     fn yields_to_grants(&mut self, state: &State, now: Now) -> bool {
         let mut unowned = unsettled::<Partition>(state).filter(|(.., it)| it.owner.is_none());
-        let has_backlog = unowned.nth(PARTITIONS_MAX).is_some();
+        let has_backlog = unowned.nth(BACKLOG_MIN).is_some();
         self.backlog_since_ms =
             has_backlog.then(|| self.backlog_since_ms.unwrap_or(now.elapsed_ms));
         self.backlog_since_ms.is_some_and(|since_ms| now.elapsed_ms < since_ms + RETRY_MS)

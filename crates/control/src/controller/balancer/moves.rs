@@ -8,12 +8,11 @@ use std::collections::BTreeSet;
 
 use quorate_core::{
     Name, PartitionId, State,
-    internal::policy::active,
     registry::plan::{Basis, Move, MoveReason, Plan},
 };
 use quorate_plan::{
     cluster::{BalancePolicy, ClusterError, ClusterView, rebalance},
-    internal::{Gate, Holds, Restrained, Restraints, rebalance_under, without_reported_loads},
+    internal::{Gate, Restrained, Restraints, rebalance_within, without_reported_loads},
 };
 
 use super::ledger::{Due, Ledgers};
@@ -122,8 +121,7 @@ pub(super) fn plan(
     excluded: &BTreeSet<Name>,
     doubts_links: bool,
 ) -> Result<MovePlan, HoldReason> {
-    let holds = Holds::of(state, now_ms);
-    let pass = Pass { state, timeline, holds: &holds, now_ms, excluded, doubts_links };
+    let pass = Pass { state, timeline, now_ms, excluded, doubts_links };
     let mut scopes: Vec<ScopePlan<'_>> =
         known.due(state).into_iter().map(|due| pass.plan(due)).collect();
     let must_wait = keep_accepted(&mut scopes, state, now_ms);
@@ -143,8 +141,7 @@ pub(super) fn plan(
         (any(|scope| scope.is_uneven), HoldReason::Cooldown),
     ];
     let held = reasons.into_iter().find_map(|(applies, reason)| applies.then_some(reason));
-    let is_provisional =
-        held.is_some() || holds.next_ms.is_some() || any(|scope| scope.is_provisional);
+    let is_provisional = held.is_some() || any(|scope| scope.is_provisional);
     let cooling_down = scopes.iter().map(|scope| scope.cooling_down).sum();
     let uneven = scopes.into_iter().flat_map(|scope| scope.uneven).collect();
     Ok(MovePlan { cooling_down, uneven, held, is_provisional, ..plan })
@@ -154,7 +151,6 @@ pub(super) fn plan(
 struct Pass<'a> {
     state: &'a State,
     timeline: &'a Timeline,
-    holds: &'a Holds,
     now_ms: u64,
     excluded: &'a BTreeSet<Name>,
     doubts_links: bool,
@@ -174,7 +170,7 @@ struct ScopePlan<'a> {
 impl Pass<'_> {
     /// Plans one scope, and notes in its ledger whether later passes can skip it.
     fn plan<'a>(&self, Due { ledger, hot }: Due<'a>) -> ScopePlan<'a> {
-        let &Self { state, timeline, holds, now_ms, excluded, doubts_links } = self;
+        let &Self { state, timeline, now_ms, excluded, doubts_links } = self;
         let cooling_down = ledger.rest(state, timeline, now_ms);
         let uneven = match cooling_down {
             0 => BTreeSet::new(),
@@ -187,7 +183,7 @@ impl Pass<'_> {
         let mut restraints = Restraints::new(excluded, &in_flight, now_ms);
         restraints.doubts_links = doubts_links;
         let policy = BalancePolicy::of(state.settings());
-        let planned = rebalance_under(&mut ledger.view, state, &policy, restraints, holds);
+        let planned = rebalance_within(&mut ledger.view, state, &policy, restraints);
 
         let is_provisional = cooling_down > 0
             || !in_flight.is_empty()
@@ -228,7 +224,7 @@ fn has_closed_gate(scopes: &[ScopePlan<'_>], state: &State, now_ms: u64) -> bool
 }
 
 fn has_failed_handoff(view: &ClusterView, state: &State) -> bool {
-    active(state).any(|(id, facts)| {
+    view.selection().active(state).any(|(id, facts)| {
         facts.handoff_in_progress().is_some_and(|handoff| handoff.has_failed)
             && view.partition(id).is_some()
     })

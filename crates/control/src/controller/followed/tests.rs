@@ -1,8 +1,8 @@
-//! The views of the scopes contain each worker and partition once, however sets come, go, and join the shared scope.
+//! The views of the scopes contain each worker and partition once, however sets come, go, are connected, and join the shared scope.
 
 use proptest::prelude::*;
 use quorate_core::{
-    Command, EdgeEnd, EdgeId, Record, Resources, SetCommand, ShardSetOptions, Stamp, Worker,
+    Command, EdgeEnd, EdgeId, Partition, Record, Resources, SetCommand, ShardSetOptions, Stamp,
     WorkerState, apply,
     fixtures::{accept, chain, empty_state, name, open_session, put, register_worker},
     internal::{
@@ -11,7 +11,9 @@ use quorate_core::{
         shard_set::{ShardSet, WorkerOptions, shard_set_label},
     },
 };
-use quorate_plan::cluster::{BalancePolicy, Candidate, Wish, explain, grant, place};
+use quorate_plan::cluster::{
+    BalancePolicy, Candidate, Wish, explain, explain_worker, grant, place,
+};
 
 use super::*;
 
@@ -26,6 +28,7 @@ enum Step {
     Register(usize, u8, Option<usize>),
     Leave(usize, u8),
     Connect(usize, usize),
+    Disconnect(usize, usize),
     DefineNetwork,
     DeleteNetwork,
     Limit(u8),
@@ -40,7 +43,8 @@ fn step() -> impl Strategy<Value = Step> {
         6 => (set(), 0..2_u8, prop::option::weighted(0.1, set()))
             .prop_map(|(set, number, also)| Step::Register(set, number, also)),
         2 => (set(), 0..2_u8).prop_map(|(set, number)| Step::Leave(set, number)),
-        1 => (set(), set()).prop_map(|(from, to)| Step::Connect(from, to)),
+        2 => (set(), set()).prop_map(|(from, to)| Step::Connect(from, to)),
+        2 => (set(), set()).prop_map(|(from, to)| Step::Disconnect(from, to)),
         1 => Just(Step::DefineNetwork),
         1 => Just(Step::DeleteNetwork),
         1 => (1..9_u8).prop_map(Step::Limit),
@@ -74,6 +78,10 @@ fn command(state: &mut State, step: Step) -> Command {
         Step::Connect(from, to) => {
             let edge = EdgeId::new(EdgeEnd::Set(set(from)), EdgeEnd::Set(set(to)));
             Command::Link(LinkCommand::Connect(edge))
+        }
+        Step::Disconnect(from, to) => {
+            let edge = EdgeId::new(EdgeEnd::Set(set(from)), EdgeEnd::Set(set(to)));
+            Command::Link(LinkCommand::Disconnect(edge))
         }
         Step::DefineNetwork => Command::ApplyNetwork(chain("n", 3)),
         Step::DeleteNetwork => Command::DeleteNetwork { name: name("n") },
@@ -159,7 +167,7 @@ proptest! {
                 continue;
             }
 
-            let scopes = followed.scopes().all().collect();
+            let scopes = followed.scopes().all().map(|(scope, _)| scope.clone()).collect();
             let mut views = followed.current(&state, &scopes);
             let whole = ClusterView::of_owners(&state).unwrap();
             prop_assert_eq!(contents(views.iter().map(|(_, view)| &**view)), contents([&whole]));
@@ -175,8 +183,16 @@ proptest! {
             let policy = BalancePolicy::default();
             let whole = ClusterView::of(&state).unwrap();
             for spec in whole.partitions().iter().filter(|spec| state.get(&Key::set(&spec.id.network)).is_some()) {
-                let around = ClusterView::around(&state, &spec.id.network).unwrap();
-                prop_assert_eq!(explain(&around, &policy, &spec.id), explain(&whole, &policy, &spec.id));
+                let around = ClusterView::around(&state, &spec.id.network, None).unwrap();
+                let mut expected = explain(&whole, &policy, &spec.id).unwrap();
+                expected.others.retain(|other| around.worker(&other.worker).is_some());
+                prop_assert_eq!(explain(&around, &policy, &spec.id), Some(expected));
+
+                for worker in whole.workers().iter().map(|worker| &worker.name) {
+                    let with_worker = ClusterView::around(&state, &spec.id.network, Some(worker)).unwrap();
+                    let verdict = |view| explain_worker(view, &policy, &spec.id, worker);
+                    prop_assert_eq!(verdict(&with_worker), verdict(&whole));
+                }
             }
         }
     }

@@ -175,5 +175,5 @@ pub(super) fn free_workers(state: &State, split_above_ppm: u64) -> usize {
         let time = worker_load(state, name).unwrap_or(0);
         worker.state == WorkerState::Active && fill.chain([time]).all(|ppm| ppm <= half)
     };
-    state.live_workers().filter(is_free).count()
+    state.shared_workers().filter(is_free).count()
 }

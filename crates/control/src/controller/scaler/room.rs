@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, fmt};
 
 use quorate_core::{
-    AllocationState, Kind, Name, PartitionId, Pool, Record, Requirement, Resources, State, Worker,
+    AllocationState, Kind, Name, PartitionId, Pool, Record, Requirement, Resources, State,
     internal::lease::units_of,
 };
 
@@ -52,11 +52,11 @@ type Left = BTreeMap<Name, i128>;
 pub(crate) struct SpareCapacity(BTreeMap<Source, Left>);
 
 impl SpareCapacity {
-    /// Computes each worker's declared capacity minus the needs of its partitions, and what each
+    /// Computes each shared worker's declared capacity minus the needs of its partitions, and what each
     /// pool can still grant.
     pub(crate) fn of(state: &State) -> Self {
         let mut all = BTreeMap::new();
-        for (name, worker) in state.all::<Worker>() {
+        for (name, worker) in state.shared_workers() {
             let used = state.worker_use(&name);
             let left = |(resource, has): (&Name, u64)| {
                 (resource.clone(), less(has, used.map(|used| used.get(resource))))

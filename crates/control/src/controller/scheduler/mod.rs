@@ -35,6 +35,7 @@
 //! once it knows the outcome of its earlier commands, so no place is given twice. In the history and in metrics it is
 //! called "assigner".
 
+mod attempt;
 mod deadlines;
 mod grants;
 mod standbys;
@@ -61,8 +62,8 @@ use self::{grants::Ledger, standbys::Standbys};
 use super::runner::{Action, ActionCount, Batch, Controller, Now, Outcome, Pace, Plan};
 use crate::activity::{ControllerName, HoldReason};
 
-/// Maximum number of partitions in one command.
-pub(super) const PARTITIONS_MAX: usize = 1_000;
+/// Maximum number of partitions in one command. The writes of clients wait while it is applied, which takes some milliseconds.
+pub(super) const PARTITIONS_MAX: usize = 250;
 
 /// Times are on the leader's monotonic clock.
 #[derive(Debug, Default)]
@@ -100,7 +101,7 @@ impl Controller for Scheduler {
         self.leads_since_ms.get_or_insert(now.elapsed_ms);
         let ledger = self.ledger.get_or_insert_with(|| Ledger::of(state));
         ledger.follow(state);
-        let has_grants = ledger.has_work();
+        let has_grants = ledger.has_work(state, now.unix_ms);
 
         let digest = policy::digest(state);
         let before = self.seen.replace((state.revision(), digest));
@@ -113,9 +114,14 @@ impl Controller for Scheduler {
         has_grants || self.next_ms().is_some_and(|at_ms| at_ms <= now.elapsed_ms)
     }
 
-    fn check_sessions(&mut self, overdue: impl FnOnce(Vec<SessionId>) -> Vec<SessionId>) {
+    fn check_sessions(
+        &mut self,
+        state: &State,
+        now: Now,
+        overdue: impl FnOnce(Vec<SessionId>) -> Vec<SessionId>,
+    ) {
         if let Some(ledger) = &mut self.ledger {
-            ledger.check_sessions(overdue);
+            ledger.check_sessions(state, now.unix_ms, overdue);
         }
     }
 

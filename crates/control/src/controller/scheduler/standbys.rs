@@ -4,7 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
-    Command, Key, Kind, Link, Name, PartitionId, PartitionStatus, Replicas, Revision, Set, State,
+    Command, Edge, Key, Kind, Link, Name, PartitionId, PartitionStatus, Replicas, Revision, Set,
+    State,
     dataflow::definition::OwnershipOptions,
     internal::{
         network_of_key,
@@ -17,7 +18,7 @@ use quorate_core::{
 };
 use quorate_plan::{
     cluster::ClusterView,
-    internal::{Holds, Scope, Scopes, StandbyLedger, place_standbys},
+    internal::{Holds, Scope, Scopes, Selection, StandbyLedger, place_standbys},
 };
 
 use super::{Action, Now, act, batches};
@@ -38,8 +39,6 @@ pub(super) struct Standbys {
     unchecked: Option<BTreeSet<Name>>,
     /// The scopes with standbys that have been planned.
     scopes: BTreeMap<Scope, Planned>,
-    /// The sets in the shared scope, as their ledgers know them.
-    shared_sets: BTreeSet<Name>,
     policies: PolicyChanges,
     /// When the next plan may find something to do.
     due_ms: Option<u64>,
@@ -49,6 +48,8 @@ pub(super) struct Standbys {
 /// What the last plan of a scope has left to the next.
 #[derive(Debug, Default)]
 struct Planned {
+    /// What the scope contained.
+    selection: Selection,
     ledger: StandbyLedger,
     /// Until when a plan would find nothing to do. 0 after a change in the scope.
     idle_until_ms: u64,
@@ -68,10 +69,13 @@ impl Standbys {
         };
 
         let mut has_changed = false;
-        if self.shared_sets != *scopes.shared_sets() {
-            self.shared_sets.clone_from(scopes.shared_sets());
-            self.scopes.values_mut().for_each(Planned::forget);
-            has_changed = true;
+        for (scope, planned) in &mut self.scopes {
+            let selection = scopes.select(scope);
+            if planned.selection != selection {
+                planned.selection = selection;
+                planned.forget();
+                has_changed = true;
+            }
         }
         for change in changes {
             has_changed |= self.read(state, &change, scopes);
@@ -116,11 +120,12 @@ impl Standbys {
         let mut acts = Vec::new();
         if !due.is_empty() {
             let now_ms = now.unix_ms.max(state.time_ms());
-            let holds = Holds::of(state, now_ms);
             let mut read = 0;
             for (scope, view) in views.current(state, &due.keys().cloned().collect()) {
-                let Planned { ledger, idle_until_ms } =
+                let Planned { selection, ledger, idle_until_ms } =
                     self.scopes.entry(scope.clone()).or_default();
+                selection.clone_from(view.selection());
+                let holds = Holds::within(state, selection, now_ms);
                 let plan = place_standbys(view, state, &due[scope], ledger, &holds, now_ms);
                 let is_idle = plan.steps.is_empty()
                     && plan.cancellations.is_empty()
@@ -157,7 +162,7 @@ impl Standbys {
         let partition = key.as_partition().or_else(|| change.holder().cloned());
         let status = || key.id::<PartitionStatus>();
         if let Some(id) = partition.or_else(status).or_else(|| key.id::<Replicas>()) {
-            if let Some(planned) = self.scopes.get_mut(&scopes.of_network(&id.network)) {
+            if let Some(planned) = self.scopes.get_mut(scopes.of_network(&id.network)) {
                 planned.ledger.note(id);
                 planned.idle_until_ms = 0;
             }
@@ -165,9 +170,9 @@ impl Standbys {
             && let Some(name) = key.id::<Set>().or_else(|| network_of_key(&key.bytes))
         {
             // A set may have had a scope of its own until now, and a later set of this name must not find its ledger.
-            self.forget(&Scope::Set(name.clone()));
-            if key.kind != Kind::Set || scopes.shared_sets().contains(&name) {
-                self.forget(&Scope::Shared);
+            self.forget(&Scope::Sets(name.clone()));
+            if let Some(scope) = scopes.find(&name) {
+                self.forget(scope);
             }
             if let Some(networks) = &mut self.networks {
                 networks.remove(&name);
@@ -178,13 +183,15 @@ impl Standbys {
             }
         } else if key.kind == Kind::Worker {
             for worker in change.workers() {
-                self.forget(&scopes.of_worker(worker));
+                self.forget(scopes.of_worker(worker));
             }
         } else if let Some(link) = key.id::<Link>() {
             for worker in [link.from, link.to].iter().filter_map(|name| state.worker(name)) {
-                self.forget(&scopes.of_worker(worker));
+                self.forget(scopes.of_worker(worker));
             }
-        } else if matches!(key.kind, Kind::Edge | Kind::Setting | Kind::Role | Kind::Account) {
+        } else if let Some(edge) = key.id::<Edge>() {
+            self.forget(scopes.of_network(edge.from.set()));
+        } else if matches!(key.kind, Kind::Role | Kind::Account) || change.is_placement_setting() {
             self.scopes.values_mut().for_each(Planned::forget);
         } else {
             return false;
@@ -228,7 +235,9 @@ impl Standbys {
     ) -> BTreeMap<Scope, BTreeMap<Name, OwnershipOptions>> {
         let mut due = BTreeMap::<Scope, BTreeMap<Name, OwnershipOptions>>::new();
         for (name, options) in networks {
-            due.entry(scopes.of_network(name)).or_default().insert(name.clone(), options.clone());
+            due.entry(scopes.of_network(name).clone())
+                .or_default()
+                .insert(name.clone(), options.clone());
         }
         self.scopes.retain(|scope, _| due.contains_key(scope));
         if due.is_empty() {

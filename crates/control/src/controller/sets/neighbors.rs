@@ -1,10 +1,45 @@
 //! Work on one set reads no partition of another.
 
+use quorate_core::{EdgeEnd, EdgeId, internal::link::LinkCommand};
+
 use super::*;
 
-/// Counts the records and events that apply and the leader read for each job on a small set, beside a served set of this size.
-fn costs(others: u32, standbys: u32) -> BTreeMap<&'static str, u64> {
-    let mut cluster = Cluster::named(others, 3);
+/// What is special about the large set.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Neighbor {
+    Served,
+    /// Both sets have standbys.
+    Replicated,
+    /// Both sets send to a set of their own.
+    Connected,
+    /// Its workers have died, and it waits for new ones.
+    Unserved,
+    /// Its workers are full, and most of its shards wait.
+    Full,
+}
+
+fn connect_to_new_set(cluster: &mut Cluster, from: &str) {
+    let to = format!("{from}-totals");
+    create_named_set(&mut cluster.state, &to, 2);
+    let edge = EdgeId::new(EdgeEnd::Set(name(from)), EdgeEnd::Set(name(&to)));
+    accept(&mut cluster.state, &Command::Link(LinkCommand::Connect(edge)));
+}
+
+/// Counts the records and events that apply and the leader read for each job on a small set, beside a set of this size.
+fn costs(others: u32, neighbor: Neighbor) -> BTreeMap<&'static str, u64> {
+    let mut cluster = Cluster::named(others, if neighbor == Neighbor::Full { 0 } else { 3 });
+    match neighbor {
+        Neighbor::Served | Neighbor::Replicated => {}
+        Neighbor::Connected => connect_to_new_set(&mut cluster, "ingest"),
+        Neighbor::Unserved => {
+            let workers = cluster.state.live_workers().filter_map(|(_, worker)| worker.session);
+            for id in workers.collect::<Vec<_>>() {
+                accept(&mut cluster.state, &Command::CloseSession { id });
+            }
+        }
+        Neighbor::Full => _ = cluster.join("ingest", "w0", Some(5)),
+    }
+    let standbys = u32::from(neighbor == Neighbor::Replicated);
     let mut options = ShardSetOptions::default();
     options.standbys = Some(standbys);
     cluster.policy(PolicyCommand::Configure(name("ingest"), options.clone()));
@@ -22,11 +57,14 @@ fn costs(others: u32, standbys: u32) -> BTreeMap<&'static str, u64> {
     measure("create", &|cluster| {
         create_named_set(&mut cluster.state, "small", 16);
         cluster.policy(PolicyCommand::Configure(name("small"), options.clone()));
+        if neighbor == Neighbor::Connected {
+            connect_to_new_set(cluster, "small");
+        }
         cluster.join("small", "w0", None);
     });
     measure("join", &|cluster| _ = cluster.join("small", "w1", None));
     measure("explain", &|cluster| {
-        let view = ClusterView::around(&cluster.state, &name("small")).unwrap();
+        let view = ClusterView::around(&cluster.state, &name("small"), None).unwrap();
         let explained = explain(&view, &BalancePolicy::default(), &partition("small/t3")).unwrap();
         assert!(explained.worker.is_some());
     });
@@ -42,18 +80,19 @@ fn costs(others: u32, standbys: u32) -> BTreeMap<&'static str, u64> {
         register_worker(&mut cluster.state, "dataflow");
         accept(&mut cluster.state, &Command::ApplyNetwork(chain("flow", 4)));
     });
-    // A setting can change where any standby belongs.
-    if standbys == 0 {
-        measure("change a setting", &|cluster| cluster.set("worker_partitions_max", "9000"));
+    measure("change a setting", &|cluster| cluster.set("range_records_max", "9000"));
+    // This one can change where any standby or unowned partition belongs.
+    if matches!(neighbor, Neighbor::Served | Neighbor::Connected) {
+        measure("change a limit", &|cluster| cluster.set("worker_partitions_max", "9000"));
     }
     costs
 }
 
 #[track_caller]
-fn assert_independent(standbys: u32) {
+fn assert_independent(neighbor: Neighbor) {
     const MANY: u32 = 1_500;
-    let beside_few = costs(30, standbys);
-    for (job, cost) in costs(MANY, standbys) {
+    let beside_few = costs(30, neighbor);
+    for (job, cost) in costs(MANY, neighbor) {
         // One pass over the large set would add more.
         let most = beside_few[job] + u64::from(MANY) / 10;
         assert!(cost <= most, "{job}: {cost} reads, and {} beside few", beside_few[job]);
@@ -62,12 +101,44 @@ fn assert_independent(standbys: u32) {
 
 #[test]
 fn work_on_a_small_set_costs_the_same_beside_a_large_set() {
-    assert_independent(0);
+    assert_independent(Neighbor::Served);
 }
 
 #[test]
 fn work_on_a_small_set_with_standbys_costs_the_same_beside_a_large_one() {
-    assert_independent(1);
+    assert_independent(Neighbor::Replicated);
+}
+
+#[test]
+fn work_on_connected_sets_costs_the_same_beside_other_connected_sets() {
+    assert_independent(Neighbor::Connected);
+}
+
+#[test]
+fn work_on_a_small_set_costs_the_same_beside_one_whose_workers_have_died() {
+    assert_independent(Neighbor::Unserved);
+}
+
+#[test]
+fn work_on_a_small_set_costs_the_same_beside_one_whose_workers_are_full() {
+    assert_independent(Neighbor::Full);
+}
+
+#[test]
+fn a_large_hashed_set_is_granted_in_ranges_with_few_workers_in_each_command() {
+    let mut cluster = Cluster::at(Level::NEWEST);
+    let options = ShardSetOptions::default();
+    let create = SetCommand::Create { name: name("carts"), count: Some(1_001), options };
+    accept(&mut cluster.state, &Command::Set(create));
+    for number in 0..4 {
+        cluster.join("carts", &format!("w{number}"), None);
+    }
+
+    let granted = cluster.run(1);
+    assert!(granted.iter().map(PartitionId::index).eq(0..1_001));
+    assert_eq!(cluster.counts(), [251, 250, 250, 250]);
+    let owners = granted.iter().map(|id| &cluster.state.partition(id).unwrap().owner);
+    assert!(owners.map(|owner| &owner.as_ref().unwrap().worker).is_sorted());
 }
 
 #[test]

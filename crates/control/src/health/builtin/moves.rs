@@ -1,7 +1,9 @@
 //! The health check for moves that wait without a deadline.
 
+use std::collections::BTreeSet;
+
 use quorate_core::{
-    PartitionId, Severity, State,
+    Name, PartitionId, Severity, State,
     internal::{
         policy::{PartitionFacts, active, ownership_options},
         shell_word, status,
@@ -10,7 +12,7 @@ use quorate_core::{
 };
 use quorate_plan::{
     cluster::ClusterView,
-    internal::{Gate, Operation, Step, operations},
+    internal::{Gate, Operation, Selection, Step, operations},
 };
 
 use super::age::Ages;
@@ -30,8 +32,10 @@ pub(super) fn stalled(context: &HealthContext, _: &mut Ages) -> Findings {
         handoff.is_some_and(|it| it.has_failed) || times.any(|at_ms| at_ms + WAIT_MS_MAX <= now_ms)
     };
     // The view is expensive, and healthy moves need none.
-    let is_needed = active(state).any(|(_, it)| may_stall(it));
-    let Some(Ok(view)) = is_needed.then(|| ClusterView::of(state)) else {
+    let networks: BTreeSet<&Name> =
+        active(state).filter(|(_, it)| may_stall(it)).map(|(id, _)| &id.network).collect();
+    let view = || ClusterView::within(state, Selection::around(state, networks.iter().copied()));
+    let Some(Ok(view)) = (!networks.is_empty()).then(view) else {
         return findings;
     };
     let gate = Gate::of(&view, state, now_ms);

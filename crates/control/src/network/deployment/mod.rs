@@ -142,7 +142,7 @@ fn live_workers<'a>(
 ) -> impl Iterator<Item = (Name, &'a Worker)> + use<'a> {
     let used: std::collections::BTreeSet<_> =
         spec.processes.iter().map(|it| component_label(&it.component)).collect();
-    state.live_workers().filter(move |(_, it)| it.labels.keys().any(|label| used.contains(label)))
+    state.shared_workers().filter(move |(_, it)| it.labels.keys().any(|label| used.contains(label)))
 }
 
 /// Plans a definition against the current state.

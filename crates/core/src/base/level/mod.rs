@@ -255,6 +255,9 @@ pub const WITH_NEEDS: Level = Level(13);
 /// From this level, a new worker at `workers_max` replaces one that is down.
 pub(crate) const WITH_REPLACED_WORKERS: Level = Level(13);
 
+/// From this level, a worker can release partitions in a report.
+pub(crate) const WITH_BATCHED_RELEASES: Level = Level(13);
+
 impl Level {
     /// The level at which every log begins. Assumed for a member or client that does not report its
     /// level.

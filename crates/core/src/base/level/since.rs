@@ -3,10 +3,10 @@
 //! Invariant: no match here has a wildcard arm, so every new variant must declare its level.
 
 use super::{
-    Level, WITH_ACCESS, WITH_ACTIONS, WITH_BREAKERS, WITH_CONNECTION_LOADS, WITH_DEFINITIONS,
-    WITH_DESCRIPTIONS, WITH_ETCD, WITH_EVICTIONS, WITH_EXPIRY, WITH_GATE, WITH_HEARTBEATS,
-    WITH_JOBS, WITH_LEASES, WITH_LINKS, WITH_POLICIES, WITH_POOL_IF_ABSENT, WITH_PROVISIONAL_IDS,
-    WITH_REPLICAS, WITH_REPORTS, WITH_SWITCHES, WITH_THROUGHPUT,
+    Level, WITH_ACCESS, WITH_ACTIONS, WITH_BATCHED_RELEASES, WITH_BREAKERS, WITH_CONNECTION_LOADS,
+    WITH_DEFINITIONS, WITH_DESCRIPTIONS, WITH_ETCD, WITH_EVICTIONS, WITH_EXPIRY, WITH_GATE,
+    WITH_HEARTBEATS, WITH_JOBS, WITH_LEASES, WITH_LINKS, WITH_POLICIES, WITH_POOL_IF_ABSENT,
+    WITH_PROVISIONAL_IDS, WITH_REPLICAS, WITH_REPORTS, WITH_SWITCHES, WITH_THROUGHPUT,
 };
 use crate::{
     allocations::{grant::PoolCommand, pool::Holder},
@@ -185,6 +185,7 @@ impl Report {
             | Self::Standby(..)
             | Self::Lagging(..) => WITH_REPORTS,
             Self::Released(..) => WITH_HEARTBEATS,
+            Self::Stopped(_) => WITH_BATCHED_RELEASES,
             Self::TaskFailed(..) | Self::Kept(_) | Self::StateLost(_) => WITH_BREAKERS,
         }
     }

@@ -57,6 +57,11 @@ impl Name {
         is_valid.then(|| Self(Text::new(text)))
     }
 
+    /// Returns the name that sorts before all others.
+    pub(crate) fn lowest() -> Self {
+        Self(Text::new(b"0"))
+    }
+
     /// Returns the name as a string.
     #[must_use]
     pub fn as_str(&self) -> &str {

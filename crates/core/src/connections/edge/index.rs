@@ -21,9 +21,13 @@ pub(crate) struct EdgeIndex {
     senders: OrdMap<EdgeEnd, OrdSet<EdgeEnd>>,
     /// The edges that begin or end in each set.
     by_set: OrdMap<Name, OrdSet<EdgeId>>,
+    /// For each set, how many edges join it to each other set, in either direction.
+    neighbors: Counts,
     /// For each set, how many of its partitions each worker owns.
-    hosts: OrdMap<Name, OrdMap<Name, u32>>,
+    hosts: Counts,
 }
+
+type Counts = OrdMap<Name, OrdMap<Name, u32>>;
 
 impl EdgeIndex {
     /// Updates the index when a record is created, changed or deleted.
@@ -37,6 +41,11 @@ impl EdgeIndex {
             for end in id.ends() {
                 put_or_remove(&mut self.by_set, end.set(), &id, exists);
             }
+            let [from, to] = id.ends().map(EdgeEnd::set);
+            if from != to {
+                count(&mut self.neighbors, from, to, exists);
+                count(&mut self.neighbors, to, from, exists);
+            }
         }
 
         let former = before.and_then(host_of);
@@ -44,25 +53,12 @@ impl EdgeIndex {
         if former != next
             && let Some(id) = key.as_partition()
         {
-            self.move_partition(&id.network, former, next);
-        }
-    }
-
-    fn move_partition(&mut self, set: &Name, former: Option<&Name>, next: Option<&Name>) {
-        let counts = self.hosts.entry(set.clone()).or_default();
-        if let Some(worker) = next {
-            *counts.entry(worker.clone()).or_default() += 1;
-        }
-        if let Some(worker) = former
-            && let Some(count) = counts.get_mut(worker)
-        {
-            *count -= 1;
-            if *count == 0 {
-                counts.remove(worker);
+            if let Some(worker) = next {
+                count(&mut self.hosts, &id.network, worker, true);
             }
-        }
-        if counts.is_empty() {
-            self.hosts.remove(set);
+            if let Some(worker) = former {
+                count(&mut self.hosts, &id.network, worker, false);
+            }
         }
     }
 
@@ -74,6 +70,19 @@ impl EdgeIndex {
     /// Returns how many partitions of a set a worker owns.
     pub(crate) fn owned(&self, set: &Name, worker: &Name) -> u32 {
         self.hosts.get(set).and_then(|counts| counts.get(worker)).copied().unwrap_or(0)
+    }
+}
+
+/// Counts one more or one less of `name` in a set.
+fn count(all: &mut Counts, set: &Name, name: &Name, is_added: bool) {
+    let counts = all.entry(set.clone()).or_default();
+    let count = counts.entry(name.clone()).or_default();
+    *count = if is_added { *count + 1 } else { count.saturating_sub(1) };
+    if *count == 0 {
+        counts.remove(name);
+    }
+    if counts.is_empty() {
+        all.remove(set);
     }
 }
 
@@ -128,6 +137,11 @@ pub(crate) fn edges_of_set<'a>(
     set: &Name,
 ) -> impl Iterator<Item = &'a EdgeId> + use<'a> {
     state.edges().by_set.get(set).into_iter().flatten()
+}
+
+/// Returns the other sets that a set or one of its partitions sends to, or receives from.
+pub fn neighbor_sets<'a>(state: &'a State, set: &Name) -> impl Iterator<Item = &'a Name> + use<'a> {
+    state.edges().neighbors.get(set).into_iter().flat_map(OrdMap::keys)
 }
 
 /// Returns the workers that own the partitions of an end, sorted.

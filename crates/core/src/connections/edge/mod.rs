@@ -31,7 +31,7 @@ pub(crate) use self::{
     peers::observations,
 };
 pub use self::{
-    index::{edges_from, hosts},
+    index::{edges_from, hosts, neighbor_sets},
     peers::{PEERS_MAX, PeerReport, SortedReports, sort_peer_reports},
 };
 use crate::{

@@ -9,7 +9,7 @@ use crate::{
     base::{id::SessionId, key::PartitionId, level::WITH_BREAKERS, name::Name},
     registry::{
         policy::{
-            BreakerOf, WorkerName, active, is_served, lifetime, serves_any,
+            BreakerOf, WorkerName, active_in, is_served, lifetime, serves_any,
             timing::{PATIENCE_MS, QUICK_MS, TICK_MS},
         },
         status::OwnerState,
@@ -94,12 +94,14 @@ pub(crate) fn loaded(draft: &mut Draft<'_>, id: &PartitionId, owner: &Owner) {
     let subject = BreakerOf(&id.network);
     let before = draft.policy(&subject);
     let closes = before.fails_loads(now_ms);
-    draft.remember_since(WITH_BREAKERS, &subject, |breaker| {
-        breaker.unloaded.clear();
-        if closes {
-            breaker.closed_ms = now_ms;
-        }
-    });
+    if closes || !before.unloaded.is_empty() {
+        draft.remember_since(WITH_BREAKERS, &subject, |breaker| {
+            breaker.unloaded.clear();
+            if closes {
+                breaker.closed_ms = now_ms;
+            }
+        });
+    }
 
     // The partitions that are still unserved are acquitted when they load.
     if closes {
@@ -243,8 +245,7 @@ fn holdings<'a>(draft: &Draft<'a>, reported: &[&PartitionId]) -> BTreeMap<Sessio
         fleet.entry(owner.session).or_insert(empty).count += 1;
     }
 
-    let known = active(state)
-        .filter(|(id, facts)| id.network == *network && facts.failures.is_task_failing);
+    let known = active_in(state, network).filter(|(_, facts)| facts.failures.is_task_failing);
     let mut failing: Vec<&PartitionId> = known.map(|(id, _)| id).collect();
     failing.extend(reported);
     failing.sort_unstable();
@@ -292,6 +293,7 @@ fn acquit_partition(draft: &mut Draft<'_>, id: &PartitionId) {
 
 /// Returns the partitions of a network that had errors before this command.
 fn troubled(draft: &Draft<'_>, network: &Name) -> Vec<PartitionId> {
-    let with_errors = active(draft.state()).filter(|(_, facts)| facts.failures.last_ms > 0);
-    with_errors.map(|(id, _)| id).filter(|id| id.network == *network).cloned().collect()
+    let with_errors =
+        active_in(draft.state(), network).filter(|(_, facts)| facts.failures.last_ms > 0);
+    with_errors.map(|(id, _)| id.clone()).collect()
 }

@@ -23,9 +23,10 @@ use crate::{
         options::ownership_options,
         plan::{Basis, counts_on},
         policy::{
-            Cordon, Motion, PolicyCommand, PolicyStep, Purpose, StateLoss, cordons, due,
-            is_cordoned, is_served, is_stopping, is_warming_up, keeps_serving, needs_gate,
-            needs_room, of_partition, of_partitions, of_partitions_where, warms_up,
+            Cordon, Motion, PartitionFacts, PolicyCommand, PolicyStep, Purpose, StateLoss,
+            claimed_by, cordons, due, is_cordoned, is_served, is_stopping, is_warming_up,
+            keeps_serving, needs_gate, needs_room, of_partition, of_partitions, of_partitions_in,
+            of_partitions_where, warms_up,
         },
         room::{Room, is_protected},
         standbys::{of_partition as replicas_of, promotable, successor},
@@ -329,7 +330,10 @@ pub(crate) fn overrule(draft: &mut Draft<'_>, id: &PartitionId, target: Option<&
 /// Drops a name's claims. Returns whether a partition with a restart grace was waiting for it.
 pub(crate) fn forget_worker(draft: &mut Draft<'_>, name: &Name) -> bool {
     let mut was_awaited = false;
-    for (id, record) in of_partitions(draft.state()) {
+    let state = draft.state();
+    let has_claim = |facts: &PartitionFacts| facts.former.iter().any(|it| it.worker == *name);
+    let claimed = claimed_by(state, name).flat_map(|set| of_partitions_in(state, set, has_claim));
+    for (id, record) in claimed {
         let Some(at) = record.former.iter().position(|former| former.worker == *name) else {
             continue;
         };

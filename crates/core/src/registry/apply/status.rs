@@ -97,7 +97,7 @@ fn apply(draft: &mut Draft<'_>, session: SessionId, id: &PartitionId, report: &R
 
     let Some(found) = partition(draft, &Key::partition(id)) else { return false };
     let counts_if_deleted = match report {
-        Report::Released(..) => true,
+        Report::Released(..) | Report::Stopped(_) => true,
         // A removal keeps the epoch, so the owner may give the partition back before it has noticed that.
         Report::Failed(..) => draft.state().level() >= WITH_SETS,
         Report::SaveFailed(..) => draft.policy(id).must_release,
@@ -136,6 +136,7 @@ fn apply(draft: &mut Draft<'_>, session: SessionId, id: &PartitionId, report: &R
         Report::Kept(_) => kept(draft, id, owner),
         Report::TaskFailed(_, error) => task_failed(draft, id, owner, error),
         Report::Released(_, seen) => released(draft, id, &found, *seen),
+        Report::Stopped(epoch) => ownership::release(draft, id, *epoch).is_ok(),
         // If its name has returned, that is a new partition, which has not failed.
         Report::Failed(..)
             if found.state == PartitionState::Deleted || draft.policy(id).must_release =>
@@ -174,6 +175,7 @@ fn claimed_epoch(report: &Report) -> Option<Epoch> {
         | Report::Kept(epoch)
         | Report::TaskFailed(epoch, _)
         | Report::Released(epoch, _)
+        | Report::Stopped(epoch)
         | Report::Failed(epoch, _)
         | Report::SaveFailed(epoch, _) => Some(*epoch),
         Report::Standby(..) | Report::PreloadFailed(_) | Report::StateLost(_) => None,

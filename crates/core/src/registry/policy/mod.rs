@@ -9,6 +9,7 @@
 mod breaker;
 mod facts;
 mod handoff;
+mod index;
 mod motion;
 mod partition;
 mod record;
@@ -19,7 +20,6 @@ pub mod timing;
 
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::handoff::has_gate;
 pub(crate) use self::record::{
     BreakerOf, Cordon, DeletedSet, LostPools, NextPartition, PolicyId, Subject, WorkerName,
     WorkerUnits,
@@ -28,12 +28,17 @@ pub use self::{
     breaker::{Breaker, breaker},
     facts::{FAILED_SESSIONS_MAX, Lifetime, Standing},
     handoff::{Handoff, Purpose, is_served, needs_gate},
+    index::{active, active_in, alone, completed_in, departures_in, reserved_for},
     motion::Motion,
     partition::PartitionFacts,
     record::PolicyRecord,
     share::{Share, Suspect, is_owed, plans_shares, serves_any, share_of, suspects},
     snapshot::{PolicySnapshot, PolicySubject},
     state_loss::{Continuity, StateLoss, continuity},
+};
+pub(crate) use self::{
+    handoff::has_gate,
+    index::{PolicyIndex, claimed_by},
 };
 use crate::{
     allocations::holding::is_outdated,
@@ -248,22 +253,6 @@ fn partitions_with_prefix<'a>(
     })
 }
 
-/// Returns the records of the partitions that are moving, were handed off recently, are suspects, or have failed on an
-/// owner or a standby. It reads no others.
-pub fn active(state: &State) -> impl Iterator<Item = (&PartitionId, &PartitionFacts)> {
-    state.active_policies.iter().map(|(id, record)| (id, &record.partition))
-}
-
-/// Like [`active`], for one set or network.
-pub fn active_in<'a>(
-    state: &'a State,
-    network: &'a Name,
-) -> impl Iterator<Item = (&'a PartitionId, &'a PartitionFacts)> {
-    let from_first = state.active_policies.range(PartitionId::new(network.clone(), 0)..);
-    let own = from_first.take_while(move |(id, _)| id.network == *network);
-    own.map(|(id, record)| (id, &record.partition))
-}
-
 /// Returns the records of all subjects.
 pub(crate) fn all(state: &State) -> impl Iterator<Item = (PolicyId, &PolicyRecord)> {
     let records = state.policies.with_prefix(prefix(""));
@@ -314,17 +303,6 @@ pub fn needs_room(state: &State, id: &PartitionId, partition: &Partition) -> boo
         // A worker that stops takes its partitions out of the gate.
         && of_partition(state, id).is_some_and(|it| it.is_gated)
         && crate::registry::standbys::promotable(state, id).is_empty()
-}
-
-/// Returns the workers that a pin reserves, each with the one partition that it takes.
-pub fn alone(state: &State) -> impl Iterator<Item = (&Name, &PartitionId)> {
-    state.reserved.iter()
-}
-
-/// Returns the partition that has a worker to itself, if there is one.
-#[must_use]
-pub fn reserved_for<'a>(state: &'a State, worker: &Name) -> Option<&'a PartitionId> {
-    state.reserved.get(worker)
 }
 
 /// Returns the other partition that keeps `id` off a worker, if there is one.

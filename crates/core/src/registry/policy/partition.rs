@@ -100,11 +100,17 @@ impl PartitionFacts {
         loss.worker.as_ref().filter(|worker| loss.cause.is_empty() && **worker == last.worker)
     }
 
-    /// Returns whether it is in an operation or in trouble. Former owners, a pin and a single crash do not count: after
-    /// a deployment or a failover, most partitions have those.
+    /// Returns when its last handoff has succeeded.
+    pub(super) fn completed_ms(&self) -> Option<u64> {
+        self.handoff.as_ref().filter(|handoff| !handoff.has_failed)?.ended_ms
+    }
+
+    /// Returns whether it is in an operation or in trouble. Former owners, a pin, a successful handoff and a single crash do not
+    /// count: after a deployment or a failover, most partitions have those.
     pub(super) fn is_active(&self) -> bool {
         self.moving_ms.or(self.moved_ms).is_some()
-            || self.handoff.is_some()
+            || self.must_release
+            || self.handoff.is_some() && self.completed_ms().is_none()
             || self.crashes >= SUSPECT_CRASHES
             || self.failures != Failures::default()
             || self.standby_crashes.count > 0

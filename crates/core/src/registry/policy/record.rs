@@ -243,28 +243,13 @@ impl State {
     }
 
     fn write_policy(&mut self, id: &PolicyId, record: Option<Arc<Versioned<Record>>>) {
-        if let PolicyId::Partition(id) = id {
-            self.index_reservation(id, record.as_ref().and_then(|it| PolicyRecord::of(&it.value)));
-            match record.as_ref().map(|it| &it.value) {
-                Some(Record::Policy(it)) if it.partition.is_active() => {
-                    self.active_policies.insert(id.clone(), Arc::clone(it))
-                }
-                _ => self.active_policies.remove(id),
-            };
-        }
-        self.policies.write(Key::of::<PolicyRecord>(id), record);
-    }
-
-    /// Updates the index of reserved workers, before a partition's record is replaced.
-    fn index_reservation(&mut self, id: &PartitionId, after: Option<&PolicyRecord>) {
-        if !self.reserved.is_empty()
-            && let Some(worker) = self.policy(id).and_then(PartitionFacts::reserved_worker).cloned()
-        {
-            self.reserved.remove(&worker);
-        }
-        if let Some(worker) = after.and_then(|record| record.partition.reserved_worker()) {
-            self.reserved.insert(worker.clone(), id.clone());
-        }
+        let after = match record.as_ref().map(|stored| &stored.value) {
+            Some(Record::Policy(after)) => Some(Arc::clone(after)),
+            _ => None,
+        };
+        let before = self.policies.write(Key::of::<PolicyRecord>(id), record);
+        let before = before.as_ref().and_then(|stored| PolicyRecord::of(&stored.value));
+        self.policy_index.note(id, before, after.as_ref());
     }
 
     /// Deletes the records of sessions and connections, which a restore has ended.

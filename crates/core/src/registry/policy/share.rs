@@ -4,7 +4,7 @@
 //! cooldowns. A new worker that has no partition asks for this fact to decide whether it is ready.
 
 use super::{
-    PolicyId, PolicyRecord, lifetime, prefix,
+    lifetime,
     record::SessionFacts,
     timing::{PATIENCE_MS, RETRY_MS, TICK_MS},
 };
@@ -20,7 +20,6 @@ use crate::{
         unsettled::owned_by,
     },
     store::{
-        kind::RecordValue as _,
         record::{Worker, WorkerState},
         state::State,
     },
@@ -96,13 +95,8 @@ pub fn share_of(state: &State, name: &Name, worker: &Worker, now_ms: u64) -> Sha
 #[must_use]
 pub fn suspects(state: &State, now_ms: u64) -> Vec<Suspect<'_>> {
     let mut suspects = Vec::new();
-    for (key, record) in state.policies.with_prefix(prefix("session:")) {
-        let Some(facts) = PolicyRecord::of(record).map(|record| &record.session) else { continue };
-        if !facts.loads.is_failing() && !facts.tasks.is_blamed {
-            continue;
-        }
-        let Some(PolicyId::Session(session)) = key.id::<PolicyRecord>() else { continue };
-
+    for &session in &state.policy_index.failing {
+        let Some(facts) = state.policy(&session) else { continue };
         for worker in state.bound_to(session).into_iter().flatten().filter_map(Key::id::<Worker>) {
             let failed_loads = facts.loads.failures;
             let (has_failing_tasks, error, paused_until_ms) = if facts.loads.is_failing() {

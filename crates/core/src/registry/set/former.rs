@@ -31,7 +31,7 @@ use crate::{
 /// The most shards of a set in this form.
 pub const SHARDS_MAX: u32 = 4_096;
 
-pub(super) const COMPONENT: &str = "shard";
+pub(crate) const COMPONENT: &str = "shard";
 /// What each shard needs of `cpu_millis`.
 pub(super) const NEED: u64 = 1_000;
 const PROCESS_PREFIX: &str = "shard-";
@@ -114,7 +114,8 @@ pub fn shards(processes: &[PlacedProcess]) -> impl Iterator<Item = u32> {
 pub fn is_conversion_due(state: &State, name: &Name) -> bool {
     if let Some(set) = state.value::<Set>(&Key::set(name)) {
         let is_deleted = |partition: &Partition| partition.state == PartitionState::Deleted;
-        return state.partitions_in(name) < set.count && !unsettled_in(state, name).any(is_deleted);
+        return state.partitions_in(name) < set.count
+            && !unsettled_in(state, name).map(|(.., found)| found).any(is_deleted);
     }
     let Some(network) = state.value::<Network>(&Key::network(name)) else { return false };
     let Some(set) = of(name, &network.spec).filter(|_| state.level() >= WITH_SETS) else {

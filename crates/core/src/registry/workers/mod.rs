@@ -1,7 +1,8 @@
 //! The index of workers, which keeps those that are down out of the way of the live ones.
 //!
 //! Workers that take a new name at each start leave thousands of records behind. Whatever runs when a worker joins reads
-//! workers through this index, and so does not pay for them.
+//! workers through this index, and so does not pay for them. The index also separates the workers of each set, which are
+//! [dedicated](is_dedicated) to it, from the shared workers, which run dataflow networks.
 //!
 //! Invariant: the index is derived from the records, and holds no empty group.
 
@@ -14,7 +15,7 @@ use imbl::{OrdMap, OrdSet};
 
 use super::{
     labels::service_labels,
-    set::workers::{set_of, sets_of},
+    set::workers::{is_dedicated, set_of, sets_of},
 };
 use crate::{
     base::{
@@ -36,6 +37,10 @@ type Group = KeyMap<Arc<Worker>>;
 pub(crate) struct Workers {
     live: Group,
     live_by_set: OrdMap<Name, Group>,
+    /// The live workers that are not dedicated to one set.
+    shared: Group,
+    /// Those of them that have a label for a set.
+    shared_by_set: OrdMap<Name, Group>,
     /// Ordered by the revision of their last change, which is normally the end of their session.
     down: OrdSet<(Revision, Key)>,
     down_by_service: OrdMap<Service, Group>,
@@ -44,6 +49,7 @@ pub(crate) struct Workers {
 /// What a worker runs.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Service {
+    is_dedicated: bool,
     set: Option<Name>,
     labels: Vec<String>,
 }
@@ -80,6 +86,12 @@ impl Workers {
             for set in sets_of(worker) {
                 add_to(self.live_by_set.entry(set).or_default());
             }
+            if !is_dedicated(worker) {
+                add_to(&mut self.shared);
+                for set in sets_of(worker) {
+                    add_to(self.shared_by_set.entry(set).or_default());
+                }
+            }
         } else {
             self.down.insert((record.modified, key.clone()));
             add_to(self.down_by_service.entry(Service::of(worker)).or_default());
@@ -94,17 +106,35 @@ impl Workers {
             for set in sets_of(worker) {
                 remove_from(&mut self.live_by_set, &set, key);
             }
+            if !is_dedicated(worker) {
+                self.shared.remove(key);
+                for set in sets_of(worker) {
+                    remove_from(&mut self.shared_by_set, &set, key);
+                }
+            }
         } else {
             self.down.remove(&(record.modified, key.clone()));
             remove_from(&mut self.down_by_service, &Service::of(worker), key);
         }
+    }
+
+    /// Returns the groups of the workers that are down and were dedicated to a set.
+    fn down_of_set(&self, set: &Name) -> impl Iterator<Item = &Group> + use<'_> {
+        let first = Service { is_dedicated: true, set: Some(set.clone()), labels: Vec::new() };
+        let later = self.down_by_service.range(first.clone()..);
+        later.take_while(move |(service, _)| service.set == first.set).map(|(_, group)| group)
+    }
+
+    /// Returns the groups of the shared workers that are down.
+    fn down_shared(&self) -> impl Iterator<Item = (&Service, &Group)> {
+        self.down_by_service.iter().take_while(|(service, _)| !service.is_dedicated)
     }
 }
 
 impl Service {
     fn of(worker: &Worker) -> Self {
         let labels = service_labels(worker).into_iter().map(str::to_owned).collect();
-        Self { set: set_of(worker), labels }
+        Self { is_dedicated: is_dedicated(worker), set: set_of(worker), labels }
     }
 }
 
@@ -127,18 +157,62 @@ impl State {
 
     /// Returns the workers that are down and had registered for this set.
     pub fn down_workers_of(&self, set: &Name) -> impl Iterator<Item = (Name, &Worker)> + use<'_> {
-        let first = Service { set: Some(set.clone()), labels: Vec::new() };
-        let later = self.workers.down_by_service.range(first.clone()..);
-        let groups = later.take_while(move |(service, _)| service.set == first.set);
-        groups.flat_map(|(_, group)| members(group))
+        let wanted = Some(set.clone());
+        let shared = self.workers.down_shared().filter(move |(service, _)| service.set == wanted);
+        shared.map(|(_, group)| group).chain(self.workers.down_of_set(set)).flat_map(members)
     }
 
-    /// Returns the live workers, and one worker that is down for each combination of components, networks and sets. That is enough to
-    /// find out what any worker declares.
-    pub fn distinct_workers(&self) -> impl Iterator<Item = &Worker> {
-        let down = self.workers.down_by_service.values().filter_map(|group| group.iter().next());
-        self.workers.live.iter().chain(down).map(|(_, worker)| &**worker)
+    /// Returns the workers that have a session and are not dedicated to one set, sorted by name.
+    pub fn shared_workers(&self) -> impl Iterator<Item = (Name, &Worker)> {
+        members(&self.workers.shared)
     }
+
+    /// Returns the workers that are down and were not dedicated to one set.
+    pub fn down_shared_workers(&self) -> impl Iterator<Item = (Name, &Worker)> {
+        self.workers.down_shared().flat_map(|(_, group)| members(group))
+    }
+
+    /// Returns the sets for which a live worker has a label, sorted.
+    pub fn sets_with_workers(&self) -> impl Iterator<Item = &Name> {
+        self.workers.live_by_set.keys()
+    }
+
+    /// Returns the sets for which a live shared worker has a label, sorted.
+    pub fn sets_with_shared_workers(&self) -> impl Iterator<Item = &Name> {
+        self.workers.shared_by_set.keys()
+    }
+
+    /// Returns whether a live shared worker has a label for this set.
+    #[must_use]
+    pub fn has_shared_workers(&self, set: &Name) -> bool {
+        self.workers.shared_by_set.contains_key(set)
+    }
+
+    /// Returns the live shared workers, and one that is down for each combination of components, networks and sets. That is enough to
+    /// find out what any shared worker declares.
+    pub fn distinct_shared_workers(&self) -> impl Iterator<Item = &Worker> {
+        let down = self.workers.down_shared().map(|(_, group)| group);
+        distinct(Some(&self.workers.shared), down)
+    }
+
+    /// Like [`Self::distinct_shared_workers`], for the workers of one set.
+    pub fn distinct_workers_of(&self, set: &Name) -> impl Iterator<Item = &Worker> + use<'_> {
+        distinct(self.workers.live_by_set.get(set), self.workers.down_of_set(set))
+    }
+
+    /// Like [`Self::distinct_shared_workers`], for all workers.
+    pub fn distinct_workers(&self) -> impl Iterator<Item = &Worker> {
+        distinct(Some(&self.workers.live), self.workers.down_by_service.values())
+    }
+}
+
+/// Returns all workers of `live`, and the first of each group of `down`.
+fn distinct<'a>(
+    live: Option<&'a Group>,
+    down: impl Iterator<Item = &'a Group>,
+) -> impl Iterator<Item = &'a Worker> {
+    let down = down.filter_map(|group| group.iter().next());
+    live.into_iter().flat_map(Group::iter).chain(down).map(|(_, worker)| &**worker)
 }
 
 fn members(group: &Group) -> impl Iterator<Item = (Name, &Worker)> {

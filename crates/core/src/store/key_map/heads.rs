@@ -94,6 +94,6 @@ fn head(rest: &[u8]) -> u64 {
     if let Some(first) = rest.first_chunk() {
         return u64::from_be_bytes(*first) & !0xff | u64::from(TRUNCATED);
     }
-    let bytes = iter::zip(rest, (1..8).rev()).map(|(byte, place)| u64::from(*byte) << (8 * place));
-    bytes.sum::<u64>() | rest.len() as u64
+    let bytes = rest.iter().fold(0, |bytes, byte| bytes << 8 | u64::from(*byte));
+    (bytes << 8) << (8 * (7 - rest.len())) | rest.len() as u64
 }

@@ -191,6 +191,7 @@ fn report(at: usize, message: v1::PartitionReport) -> Result<(PartitionId, Repor
         ReportType::TaskFailed => Report::TaskFailed(epoch?, message.error),
         ReportType::StateKept => Report::Kept(epoch?),
         ReportType::StateLost => Report::StateLost(message.error),
+        ReportType::Stopped => Report::Stopped(epoch?),
         ReportType::Unspecified => return Err(ConvertError::new(field("type"), "required")),
     };
     Ok((partition_id(&message.partition, &field("partition"))?, report))

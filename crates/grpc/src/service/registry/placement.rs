@@ -13,7 +13,7 @@ use quorate_core::{
 };
 use quorate_plan::{
     cluster::{BalancePolicy, ClusterError, ClusterView},
-    internal::{Inquiry, explain_with_reason, plan_without, risks},
+    internal::{Inquiry, Selection, explain_with_reason, plan_without, risks},
 };
 use quorate_platform::log;
 use quorate_proto::{ErrorDetails, Reason, convert::Header, v1};
@@ -61,8 +61,8 @@ impl<'a> PlacementQuery<'a> {
     ) -> Result<Explanation, Status> {
         let now_ms = self.reader.coordinator().now_ms();
         self.ask(move |state, visible| {
-            let cluster =
-                ClusterView::around(state, &id.network).map_err(|error| contradiction(&error))?;
+            let cluster = ClusterView::around(state, &id.network, only.as_ref())
+                .map_err(|error| contradiction(&error))?;
             let now_ms = now_ms.max(state.time_ms());
             let joiners = || balancer::joiners(state, now_ms);
             let may_name = |worker: &Name| visible.may_read(&Key::worker(worker));
@@ -88,8 +88,10 @@ impl<'a> PlacementQuery<'a> {
             if let Some(worker) = workers.iter().find(|it| state.worker(it).is_none()) {
                 return Err(missing(field, &format!("there is no worker {worker}")));
             }
-            let mut plan =
-                plan_without(cluster(state)?, &BalancePolicy::of(state.settings()), &workers);
+            let selection = Selection::around_workers(state, [], &workers);
+            let view =
+                ClusterView::within(state, selection).map_err(|error| contradiction(&error))?;
+            let mut plan = plan_without(view, &BalancePolicy::of(state.settings()), &workers);
             let mut risks = risks(state, &workers, &plan);
             risks.retain(|id, _| visible.may_read(&Key::partition(id)));
             hide_unreadable(&mut plan, visible);
@@ -118,7 +120,7 @@ impl<'a> PlacementQuery<'a> {
     }
 }
 
-/// A plan covers the whole cluster. Removes the records, partitions and workers that the caller may not read.
+/// A plan can cover other teams' sets and networks. Removes the records, partitions and workers that the caller may not read.
 pub(crate) fn hide_unreadable(plan: &mut Plan, visible: &Visible) {
     let may_read = |id: &PartitionId| visible.may_read(&Key::partition(id));
     plan.basis.records.retain(|(key, _)| visible.may_read(key));
@@ -148,10 +150,6 @@ fn why_absent(state: &State, id: &PartitionId) -> String {
 
 fn missing(field: &str, message: &str) -> Status {
     ErrorDetails::new(Reason::NotFound, message).with_field(field, "must exist").into()
-}
-
-fn cluster(state: &State) -> Result<ClusterView, Status> {
-    ClusterView::of(state).map_err(|error| contradiction(&error))
 }
 
 fn contradiction(error: &ClusterError) -> Status {

@@ -267,7 +267,9 @@ impl<'a> Draft<'a> {
         }
         self.index_labels(partition);
         let view = self.usage.view;
-        let Wish { target, avoid } = &view.partitions[partition as usize].wish;
+        let none = Wish::default();
+        let Wish { target, avoid } =
+            view.partitions[partition as usize].wish.as_deref().unwrap_or(&none);
         let number = |name: &Option<Name>| name.as_ref().and_then(|name| view.worker(name));
         let tie = view.ties.of.get(&partition);
         let probation = tie.and_then(|it| it.probation);

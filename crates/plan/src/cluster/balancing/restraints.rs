@@ -58,18 +58,8 @@ pub fn rebalance_within(
     policy: &BalancePolicy,
     restraints: Restraints<'_>,
 ) -> Restrained {
-    rebalance_under(view, state, policy, restraints, &Holds::of(state, restraints.now_ms))
-}
+    let holds = &Holds::within(state, &view.selection, restraints.now_ms);
 
-/// Like [`rebalance_within`], with holds that the caller has computed.
-#[must_use]
-pub fn rebalance_under(
-    view: &mut ClusterView,
-    state: &State,
-    policy: &BalancePolicy,
-    restraints: Restraints<'_>,
-    holds: &Holds,
-) -> Restrained {
     // Most plans move nothing. The ties of a large set's other partitions only decide which moves are best.
     let has_sets = !view.of_sets.is_empty();
     if has_sets {

@@ -7,12 +7,12 @@ use quorate_core::{
     dataflow::definition::OwnershipOptions,
     internal::{
         policy::{
-            PROBATION_CRASHES, PartitionFacts, active, is_served, of_partition, of_partitions,
+            PROBATION_CRASHES, PartitionFacts, is_served, of_partition, of_partitions_in,
             ownership_options,
         },
         replicas,
         timing::{AVOID_MS, MEMORY_MS, PATIENCE_MS},
-        unsettled,
+        unsettled_in,
     },
 };
 
@@ -20,7 +20,7 @@ use super::reasons::{Reason, Reasons, moving::unsaved};
 use crate::cluster::{
     holds::Holds,
     moves::operations::{Operation, may_have_operations, operations},
-    view::ClusterView,
+    view::{ClusterView, scopes::Scopes, selection::Selection},
 };
 
 /// One policy's effect on one partition.
@@ -47,13 +47,33 @@ pub fn describe_holds(
     now_ms: u64,
     wanted: impl Fn(&PartitionId) -> bool,
 ) -> Vec<DescribedHold> {
-    let mut reasons = Reasons::of(state, now_ms, wanted_operations(state, now_ms, &wanted));
+    let scopes = Scopes::of(state);
+    let described =
+        scopes.all().flat_map(|(_, part)| describe_holds_within(state, part, now_ms, &wanted));
+    let mut all: Vec<DescribedHold> = described.collect();
+    all.sort_by(|a, b| a.partition.cmp(&b.partition));
+    all
+}
 
-    let unsettled = unsettled::<Partition>(state).filter_map(|(key, ..)| key.as_partition());
-    let remembered = of_partitions(state).map(|(id, _)| id);
-    let in_operation = reasons.in_operation().cloned();
-    let ids: BTreeSet<PartitionId> =
-        unsettled.chain(remembered).chain(in_operation).filter(&wanted).collect();
+/// Like [`describe_holds`], for a part of the cluster.
+#[must_use]
+pub fn describe_holds_within(
+    state: &State,
+    selection: &Selection,
+    now_ms: u64,
+    wanted: impl Fn(&PartitionId) -> bool,
+) -> Vec<DescribedHold> {
+    let wanted = |id: &PartitionId| selection.contains(&id.network) && wanted(id);
+    let mut ids = BTreeSet::new();
+    for network in selection.networks(state) {
+        let unsettled = unsettled_in(state, &network).filter_map(|(key, ..)| key.as_partition());
+        let remembered = of_partitions_in(state, &network, |_| true).map(|(id, _)| id);
+        ids.extend(unsettled.chain(remembered).filter(wanted));
+    }
+
+    let operations = wanted_operations(state, selection, now_ms, wanted);
+    let mut reasons = Reasons::within(state, selection, now_ms, operations);
+    ids.extend(reasons.in_operation().filter(|id| wanted(id)).cloned());
 
     let mut options = BTreeMap::new();
     let mut all = Vec::new();
@@ -83,27 +103,28 @@ pub fn describe_holds(
     all
 }
 
-/// Returns at least the operations of the wanted partitions. If those are all of one set, it reads no other set's partitions.
+/// Returns at least the operations of the wanted partitions. It builds a view only if one of them may have any.
 fn wanted_operations(
     state: &State,
+    selection: &Selection,
     now_ms: u64,
-    wanted: &impl Fn(&PartitionId) -> bool,
+    wanted: impl Fn(&PartitionId) -> bool,
 ) -> Vec<Operation> {
-    if !may_have_operations(state) {
+    if !may_have_operations(state, selection) {
         return Vec::new();
     }
 
     // A shard that has yet to split is in neither list, but its children are unsettled.
-    let unsettled = unsettled::<Partition>(state).filter_map(|(key, ..)| key.as_partition());
+    let networks = selection.networks(state);
+    let unsettled = networks.iter().flat_map(|name| unsettled_in(state, name));
+    let unsettled = unsettled.filter_map(|(key, ..)| key.as_partition());
     let parent = |id: &PartitionId| Some(id.sibling(replicas::of_partition(state, id)?.parent?));
     let unsettled = unsettled.flat_map(|id| parent(&id).into_iter().chain([id]));
-    let ids = unsettled.chain(active(state).map(|(id, _)| id.clone()));
-    let networks: BTreeSet<Name> = ids.filter(wanted).map(|id| id.network).collect();
-    let view = match networks.first() {
-        None => return Vec::new(),
-        Some(network) if networks.len() == 1 => ClusterView::around(state, network),
-        Some(_) => ClusterView::of(state),
-    };
+    let mut ids = unsettled.chain(selection.active(state).map(|(id, _)| id.clone()));
+    if !ids.any(|id| wanted(&id)) {
+        return Vec::new();
+    }
+    let view = ClusterView::within(state, selection.clone());
     view.map(|view| operations(&view, state, now_ms)).unwrap_or_default()
 }
 

@@ -48,11 +48,12 @@ pub fn explain_with_reason(
     });
 
     let now_ms = inquiry.now_ms.max(state.time_ms());
-    let operations = match may_have_operations(state) {
+    let operations = match may_have_operations(state, &inquiry.view.selection) {
         true => operations(inquiry.view, state, now_ms),
         false => Vec::new(),
     };
-    let reason = Reasons::of(state, now_ms, operations).reason(id, inquiry);
+    let reason =
+        Reasons::within(state, &inquiry.view.selection, now_ms, operations).reason(id, inquiry);
     explained.reason = reason.map(|reason| PlacementReason {
         cause: reason.cause.as_str().to_owned(),
         text: reason.text,

@@ -15,7 +15,7 @@ use quorate_core::{
 use crate::cluster::{
     balancing::rebalance::rebalance,
     policy::{BalancePolicy, MoveScope},
-    view::ClusterView,
+    view::{ClusterView, selection::Selection},
 };
 
 /// Plans the mandatory moves after the loss of workers. Unknown names are skipped.
@@ -38,9 +38,9 @@ pub fn plan_without<'a>(
 pub fn risks(state: &State, lost: &BTreeSet<Name>, plan: &Plan) -> BTreeMap<PartitionId, String> {
     let (mut risks, mut has_standbys) = (BTreeMap::new(), BTreeMap::new());
     let mut groups = BTreeMap::<_, Vec<(PartitionId, bool, bool)>>::new();
-    for (id, partition) in
-        state.all::<Partition>().filter(|(_, it)| it.state != PartitionState::Deleted)
-    {
+    let networks = Selection::around_workers(state, [], lost).networks(state);
+    let partitions = networks.iter().flat_map(|name| state.all_in::<Partition>(name));
+    for (id, partition) in partitions.filter(|(_, it)| it.state != PartitionState::Deleted) {
         let is_hit = partition.owner.as_ref().is_some_and(|it| lost.contains(&it.worker));
         let survives = !is_hit
             && partition.state == PartitionState::Assigned

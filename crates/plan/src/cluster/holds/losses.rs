@@ -1,6 +1,6 @@
 //! Holds that keep the few workers of a diminished fleet from being granted everything.
 //!
-//! Only a likely mass loss looks at the whole cluster.
+//! Only a likely mass loss reads all partitions of its scope.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,7 @@ use quorate_core::{
 };
 
 use super::{
-    Cause, Holds, MassLoss, Remembered,
+    Cause, Holds, MassLoss, Part, Remembered,
     census::{Census, Lost, Roster},
 };
 use crate::cluster::view::{CountedAt, fleets::Fleets, from_state::Reader};
@@ -25,28 +25,24 @@ const LARGE_FLEET: usize = 10;
 const SHARES_MAX: u64 = 2;
 
 impl Holds {
-    pub(crate) fn find_mass_losses(
-        &mut self,
-        state: &State,
-        unowned: &[Remembered<'_>],
-        now_ms: u64,
-    ) {
-        if state.down_workers().nth(LARGE_FLEET / 2).is_none() {
-            return;
-        }
-        let lost = Lost::of(state, now_ms);
+    pub(super) fn find_mass_losses(&mut self, part: Part<'_>, unowned: &[Remembered<'_>]) {
+        let Part { state, selection, now_ms } = part;
+        let lost = Lost::of(part);
         if lost.since_ms.len() <= LARGE_FLEET / 2 {
             return;
         }
-        let roster = Roster::with_lost(state, &lost);
-        let Lost { since_ms: lost, samples } = lost;
-        if !may_be_mass_loss(&roster, &lost, &samples) {
+        let roster = Roster::with_lost(part, &lost);
+        if !may_be_mass_loss(&roster, &lost.since_ms, &lost.samples(part)) {
             return;
         }
+        let lost = lost.since_ms;
         let Roster { implied, mut workers, .. } = roster;
         let was_active = workers.iter_mut().filter(|it| lost.contains_key(&it.name));
         was_active.for_each(|it| it.state = WorkerState::Active);
-        let mut partitions = Reader::new(state, CountedAt::Target, &implied).partitions();
+        let mut reader = Reader::new(state, CountedAt::Target, &implied);
+        let networks = selection.networks(state);
+        let mut partitions: Vec<_> =
+            networks.iter().flat_map(|name| reader.partitions_in(name)).collect();
         partitions.retain(|partition| !partition.is_waiting);
         let fleets = Fleets::new(&workers, partitions.iter().map(|it| &*it.requires));
         let mut members = BTreeMap::<usize, (Vec<&Name>, Vec<&PartitionId>)>::new();
@@ -94,29 +90,25 @@ impl Holds {
     }
 
     /// Keeps workers that have just registered from the partitions of others that are likely to follow.
-    pub(crate) fn find_outages(&mut self, state: &State, unowned: &[Remembered<'_>], now_ms: u64) {
-        self.find_rejoins(state, unowned, now_ms);
+    pub(super) fn find_outages(&mut self, part: Part<'_>, unowned: &[Remembered<'_>]) {
+        self.find_rejoins(part.state, unowned, part.now_ms);
 
         // A worker that may still have a partition's state is worth a longer wait.
         let (kept, others): (Vec<_>, Vec<_>) =
             unowned.iter().cloned().partition(|it| it.2.keeper().is_some());
-        self.await_returns(state, &kept, RECONNECT_MS, now_ms);
-        self.await_returns(state, &others, QUICK_MS, now_ms);
+        self.await_returns(part, &kept, RECONNECT_MS);
+        self.await_returns(part, &others, QUICK_MS);
     }
 
     /// Holds partitions for up to `wait_ms` after the first worker of their fleet has returned.
-    fn await_returns(
-        &mut self,
-        state: &State,
-        unowned: &[Remembered<'_>],
-        wait_ms: u64,
-        now_ms: u64,
-    ) {
+    fn await_returns(&mut self, part: Part<'_>, unowned: &[Remembered<'_>], wait_ms: u64) {
+        let Part { state, selection, now_ms } = part;
         let is_new = |name: &Name| now_ms < lifetime(state, name).registered_ms + wait_ms;
-        if unowned.is_empty() || !state.live_workers().any(|(name, _)| is_new(&name)) {
+        if unowned.is_empty() || !selection.live_workers(state).iter().any(|(name, _)| is_new(name))
+        {
             return;
         }
-        let (roster, mut alike) = (Roster::of(state), BTreeMap::<_, Vec<_>>::new());
+        let (roster, mut alike) = (Roster::of(part), BTreeMap::<_, Vec<_>>::new());
         // The prime suspects of a crash loop need the new workers, or they would never be tried apart.
         for it in unowned.iter().filter(|it| it.2.evidence.standing == Standing::Unremarkable) {
             alike.entry(roster.requires(it)).or_default().push(it);

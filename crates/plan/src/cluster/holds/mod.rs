@@ -1,28 +1,34 @@
 //! Which unowned partitions the ownership policies hold back, why, and until when.
 //!
 //! Everything derives from the policy records and the time, so a new leader decides the same. The cost is linear in the
-//! number of partitions that are unowned, moving or in trouble.
+//! number of selected partitions that are unowned, moving or in trouble. No decision depends on another scope's partitions.
 
 mod census;
 mod losses;
 mod probation;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use quorate_core::{
-    Name, OwnerState, Partition, PartitionId, State,
+    Name, OwnerState, Partition, PartitionId, State, Worker,
     internal::{
         policy::{
-            PROBATION_CRASHES, PartitionFacts, active, is_cordoned, is_enabled, is_stopping,
-            of_partition, ownership_options, serves_any, suspects,
+            PROBATION_CRASHES, PartitionFacts, is_cordoned, is_enabled, is_stopping, of_partition,
+            ownership_options, serves_any, suspects,
         },
         replicas::promotable,
-        started_unsettled, status,
+        status,
         timing::{PATIENCE_MS, RETRY_MS, TICK_MS, backoff_ms},
     },
 };
 
-use super::placement::links::AvoidedLinks;
+use super::{
+    placement::links::AvoidedLinks,
+    view::{scopes::Scopes, selection::Selection},
+};
 
 /// Why a partition stays unowned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -96,22 +102,39 @@ pub struct Holds {
 
 pub(super) type Remembered<'a> = (PartitionId, &'a Partition, &'a PartitionFacts);
 
+/// Some scopes of a state, at one time.
+#[derive(Clone, Copy)]
+struct Part<'a> {
+    state: &'a State,
+    selection: &'a Selection,
+    now_ms: u64,
+}
+
 impl Holds {
-    /// Decides at `now_ms`, or at the state's clock if that is later.
+    /// Decides for the whole cluster at `now_ms`, or at the state's clock if that is later.
     #[must_use]
     pub fn of(state: &State, now_ms: u64) -> Self {
-        let (mut holds, now_ms) = (Self::default(), now_ms.max(state.time_ms()));
-        let unowned = unowned(state);
-        for network in unowned.chunk_by(|a, b| a.0.network == b.0.network) {
-            holds.find_restarts(state, network, now_ms);
+        let scopes = Scopes::of(state);
+        Self::among(state, scopes.all().map(|(_, selection)| selection), now_ms)
+    }
+
+    /// Like `of`, for a part of the cluster. It reads no partition or worker of the rest.
+    #[must_use]
+    pub fn within(state: &State, selection: &Selection, now_ms: u64) -> Self {
+        Self::among(state, [selection], now_ms)
+    }
+
+    fn among<'a>(
+        state: &State,
+        selections: impl IntoIterator<Item = &'a Selection>,
+        now_ms: u64,
+    ) -> Self {
+        let now_ms = now_ms.max(state.time_ms());
+        let mut holds = Self { links: AvoidedLinks::of(state, now_ms), ..Self::default() };
+        for selection in selections {
+            holds.decide(Part { state, selection, now_ms });
         }
-        holds.links = AvoidedLinks::of(state, now_ms);
-        holds.find_failures(state, now_ms);
-        holds.find_crash_loops(state, now_ms);
-        if is_enabled(state, state.settings().partition_mass_loss_limit) {
-            holds.find_mass_losses(state, &unowned, now_ms);
-            holds.find_outages(state, &unowned, now_ms);
-        }
+
         // These wait for a worker with the partition's state, or spare others its load.
         let is_cold = |id: &PartitionId| promotable(state, id).is_empty();
         holds
@@ -119,6 +142,20 @@ impl Holds {
             .retain(|id, it| matches!(it.cause, Cause::CrashLoop | Cause::Failed) || is_cold(id));
         holds.orphans.retain(is_cold);
         holds
+    }
+
+    fn decide(&mut self, part: Part<'_>) {
+        let Part { state, now_ms, .. } = part;
+        let unowned = part.unowned();
+        for network in unowned.chunk_by(|a, b| a.0.network == b.0.network) {
+            self.find_restarts(state, network, now_ms);
+        }
+        self.find_failures(part);
+        self.find_crash_loops(part);
+        if is_enabled(state, state.settings().partition_mass_loss_limit) {
+            self.find_mass_losses(part, &unowned);
+            self.find_outages(part, &unowned);
+        }
     }
 
     /// Holds a partition, unless the time is over or it is held already.
@@ -152,26 +189,31 @@ impl Holds {
     }
 
     /// Spaces out the grants of partitions that their owners give back.
-    fn find_failures(&mut self, state: &State, now_ms: u64) {
-        for (id, partition, record) in troubled(state, |it| it.failures.count > 0) {
+    fn find_failures(&mut self, part: Part<'_>) {
+        let Part { state, selection, now_ms } = part;
+        for (id, partition, record) in part.troubled(|it| it.failures.count > 0) {
             let pause_ms = backoff_ms(TICK_MS, record.failures.count - 1, RETRY_MS);
             if partition.owner.is_none() {
                 self.hold(&id, Cause::Failed, record.failures.last_ms + pause_ms, now_ms);
             }
         }
-        for (id, facts) in active(state).filter(|(_, it)| now_ms < it.standby_crashes.retry_at_ms())
+        for (id, facts) in
+            selection.active(state).filter(|(_, it)| now_ms < it.standby_crashes.retry_at_ms())
         {
             self.without_standbys.insert(id.clone(), facts.standby_crashes.retry_at_ms());
             self.expect(facts.standby_crashes.retry_at_ms());
         }
         for suspect in suspects(state, now_ms) {
-            if now_ms < suspect.paused_until_ms {
+            let is_selected = |worker: &Arc<Worker>| selection.contains_worker(worker);
+            if now_ms < suspect.paused_until_ms
+                && state.worker(&suspect.worker).is_some_and(is_selected)
+            {
                 self.closed.insert(suspect.worker.clone());
                 self.failing.insert(suspect.worker);
                 self.expect(suspect.paused_until_ms);
             }
         }
-        for (name, hangs_ms) in first_loaders(state) {
+        for (name, hangs_ms) in first_loaders(state, selection) {
             if now_ms < hangs_ms {
                 self.expect(hangs_ms);
             } else {
@@ -183,9 +225,12 @@ impl Holds {
 
 /// Returns the workers that serve nothing and are loading what a move has brought them, with the time from which each is
 /// taken to hang. Its loads continue.
-pub(super) fn first_loaders(state: &State) -> BTreeMap<&Name, u64> {
+pub(super) fn first_loaders<'a>(
+    state: &'a State,
+    selection: &Selection,
+) -> BTreeMap<&'a Name, u64> {
     let mut loaders = BTreeMap::<&Name, u64>::new();
-    for (id, facts) in active(state) {
+    for (id, facts) in selection.active(state) {
         if let Some(handoff) = facts.handoff_in_progress()
             && let Some(status) = status::of_partition(state, id)
             && let Some(worker) =
@@ -199,22 +244,23 @@ pub(super) fn first_loaders(state: &State) -> BTreeMap<&Name, u64> {
     loaders
 }
 
-/// Returns the unowned partitions that have had an owner.
-pub(super) fn unowned(state: &State) -> Vec<Remembered<'_>> {
-    let unowned = started_unsettled(state).filter(|(.., it)| it.owner.is_none());
-    let remembered = unowned.filter_map(|(key, _, partition)| {
-        let id = key.as_partition()?;
-        let record = of_partition(state, &id).filter(|it| !it.former.is_empty())?;
-        Some((id, partition, record))
-    });
-    remembered.collect()
-}
+impl<'a> Part<'a> {
+    /// Returns the unowned partitions that have had an owner.
+    fn unowned(self) -> Vec<Remembered<'a>> {
+        let unsettled = self.selection.started_unsettled(self.state);
+        let unowned = unsettled.filter(|(_, partition)| partition.owner.is_none());
+        let remembered = unowned.filter_map(|(key, partition)| {
+            let id = key.as_partition()?;
+            let record = of_partition(self.state, &id).filter(|it| !it.former.is_empty())?;
+            Some((id, partition, record))
+        });
+        remembered.collect()
+    }
 
-/// Returns those of the [`active`] records that pass `test`.
-pub(super) fn troubled(
-    state: &State,
-    test: impl Fn(&PartitionFacts) -> bool,
-) -> Vec<Remembered<'_>> {
-    let records = active(state).filter(|(_, it)| test(it));
-    records.filter_map(|(id, it)| Some((id.clone(), &**state.partition(id)?, it))).collect()
+    /// Returns the partitions that are in an operation or in trouble, and whose records pass `test`.
+    fn troubled(self, test: impl Fn(&PartitionFacts) -> bool) -> Vec<Remembered<'a>> {
+        let state = self.state;
+        let records = self.selection.active(state).filter(|(_, it)| test(it));
+        records.filter_map(|(id, it)| Some((id.clone(), &**state.partition(id)?, it))).collect()
+    }
 }

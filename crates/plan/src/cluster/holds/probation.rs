@@ -14,19 +14,17 @@ use quorate_core::{
     internal::{
         owned_by,
         policy::{
-            PROBATION_CRASHES, PartitionFacts, SUSPECT_CRASHES, Standing, active, is_enabled,
-            lifetime, of_partitions_where, ownership_options,
+            PROBATION_CRASHES, PartitionFacts, SUSPECT_CRASHES, Standing, is_enabled, lifetime,
+            of_partitions_in, ownership_options,
         },
-        started_unsettled,
         timing::{PATIENCE_MS, WAIT_MS_MAX},
     },
     registry::plan::counts_on,
 };
 
 use super::{
-    Cause, Holds, Remembered,
+    Cause, Holds, Part, Remembered,
     census::{Census, Lost, Roster},
-    troubled, unowned,
 };
 
 /// A partition is named once this many owners died alone with it, or this many in any company.
@@ -48,17 +46,19 @@ struct Bench<'a> {
 type Wanted<'a> = (BTreeSet<&'a Name>, BTreeSet<&'a Name>);
 
 impl Holds {
-    pub(crate) fn find_crash_loops(&mut self, state: &State, now_ms: u64) {
-        if active(state).all(|(_, it)| it.crashes < PROBATION_CRASHES) {
+    pub(super) fn find_crash_loops(&mut self, part: Part<'_>) {
+        let Part { state, selection, now_ms } = part;
+        let named_elsewhere = self.crash_loops.len();
+        if selection.active(state).all(|(_, it)| it.crashes < PROBATION_CRASHES) {
             return;
         }
-        let (suspects, mut prime) = (troubled(state, |it| it.crashes >= SUSPECT_CRASHES), vec![]);
+        let (suspects, mut prime) = (part.troubled(|it| it.crashes >= SUSPECT_CRASHES), vec![]);
         let mut blamed = BTreeSet::new();
         let is_on = is_enabled(state, state.settings().partition_crash_backoff);
         for network in suspects.chunk_by(|a, b| a.0.network == b.0.network) {
             blamed.extend(self.judge(state, network).map(|(id, ..)| id));
             if is_on && self.crashing.contains(&network[0].0.network) {
-                self.await_company(state, network, now_ms);
+                self.await_company(part, network);
             }
             let stands_out =
                 |it: &&Remembered<'_>| it.2.evidence.standing != Standing::Unremarkable;
@@ -72,9 +72,9 @@ impl Holds {
             let turn = self.crash_loops.contains_key(id).then_some(record.crashed_ms);
             (alone_on(state, partition).is_none(), turn, u32::MAX - record.crashes)
         });
-        let lost = Lost::of(state, now_ms);
-        let roster = Roster::with_lost(state, &lost);
-        let (mut benches, wanted) = (BTreeMap::new(), wanted_workers(state));
+        let lost = Lost::of(part);
+        let roster = Roster::with_lost(part, &lost);
+        let (mut benches, wanted) = (BTreeMap::new(), wanted_workers(part));
         for suspect in &prime {
             let bench = benches.entry(roster.requires(suspect)).or_insert_with_key(|labels| {
                 Bench { census: roster.census(labels, &lost), taken: 0, named: 0 }
@@ -85,7 +85,7 @@ impl Holds {
             let until_ms = wait_ms.map(|ms| record.crashed_ms + ms);
             let until_ms = until_ms.filter(|ms| is_waiting && blamed.contains(id) && now_ms < *ms);
             // The worker that is missing may be that of another named partition.
-            let places = bench.places_if_named().min(self.crash_loops.len());
+            let places = bench.places_if_named().min(self.crash_loops.len() - named_elsewhere);
             let has_place = self.crash_loops.contains_key(id)
                 && bench.census.missing() + bench.named < places
                 && record.pinned.is_none()
@@ -99,9 +99,10 @@ impl Holds {
 
     /// Keeps the suspects of a crashing network from its only live worker, while others restart. If each worker in turn got
     /// them all, their counts would never part, and one poison partition would look like a bad build for ever.
-    fn await_company(&mut self, state: &State, suspects: &[Remembered<'_>], now_ms: u64) {
-        let lost = Lost::of(state, now_ms);
-        let roster = Roster::with_lost(state, &lost);
+    fn await_company(&mut self, part: Part<'_>, suspects: &[Remembered<'_>]) {
+        let now_ms = part.now_ms;
+        let lost = Lost::of(part);
+        let roster = Roster::with_lost(part, &lost);
         let census = roster.census(&roster.requires(&suspects[0]), &lost);
         for (id, partition, record) in
             suspects.iter().filter(|_| census.live.len() == 1 && census.has_lost_most())
@@ -235,11 +236,16 @@ fn alone_on<'a>(state: &State, partition: &'a Partition) -> Option<&'a Name> {
     owned_by(state, worker).all(|(.., it)| std::ptr::eq(it, partition)).then_some(worker)
 }
 
-fn wanted_workers(state: &State) -> Wanted<'_> {
-    let pins = of_partitions_where(state, |it| it.pinned.is_some());
-    let targets = started_unsettled(state).filter_map(|(.., it)| it.target.as_ref());
-    let pinned = pins.filter_map(|(_, it)| it.pinned.as_ref()).chain(targets).collect();
-    let mut waiting = unowned(state);
+fn wanted_workers(part: Part<'_>) -> Wanted<'_> {
+    let Part { state, selection, .. } = part;
+    let mut pinned: BTreeSet<&Name> =
+        selection.started_unsettled(state).filter_map(|(_, it)| it.target.as_ref()).collect();
+    for network in selection.networks(state) {
+        let pins = of_partitions_in(state, &network, |facts| facts.pinned.is_some());
+        pinned.extend(pins.filter_map(|(_, facts)| facts.pinned.as_ref()));
+    }
+
+    let mut waiting = part.unowned();
     waiting.retain(|(.., it)| it.may_wait && it.crashes < PROBATION_CRASHES);
     let networks = waiting.chunk_by(|a, b| a.0.network == b.0.network);
     let graced =

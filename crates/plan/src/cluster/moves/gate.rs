@@ -17,7 +17,7 @@ use quorate_core::{
     Name, PartitionId, PartitionState, State, WorkerState,
     internal::{
         policy::{
-            Handoff, Motion, Purpose, active, breaker, is_served, needs_gate, of_partition,
+            Handoff, Motion, Purpose, breaker, completed_in, is_served, needs_gate, of_partition,
             suspects,
         },
         replicas::{self, standbys_of},
@@ -31,7 +31,7 @@ use quorate_core::{
 use crate::cluster::{
     holds::first_loaders,
     placement::{splits, usage::Usage},
-    view::{ClusterView, fleets::Fleets, scopes::ViewIndex},
+    view::{ClusterView, fleets::Fleets, selection::ViewIndex},
 };
 
 const WINDOW_PERCENT_MIN: u64 = 5;
@@ -119,7 +119,8 @@ impl<'a> Gate<'a> {
         let now_ms = now_ms.max(state.time_ms());
         let (paused, due): (Vec<_>, Vec<_>) =
             suspects(state, now_ms).into_iter().partition(|it| now_ms < it.paused_until_ms);
-        let hung = first_loaders(state).into_iter().filter(|(_, at_ms)| *at_ms <= now_ms);
+        let loaders = views.iter().flat_map(|view| first_loaders(state, &view.selection));
+        let hung = loaders.filter(|(_, at_ms)| *at_ms <= now_ms);
         let hung = hung.map(|(name, _)| name.clone());
         let fleets = |view: &'a ClusterView| Fleets::new(&view.workers, view.requirements.keys());
         let mut gate = Self {
@@ -172,11 +173,6 @@ impl<'a> Gate<'a> {
         let closed =
             self.windows.iter().filter(|(key, it)| key.1 == Purpose::Move && it.is_closed());
         closed.map(|(_, it)| it.failed.partitions.iter().map(|(_, id)| id).collect())
-    }
-
-    /// Returns whether a partition is in the scope of one of the views.
-    pub(crate) fn covers(&self, id: &PartitionId) -> bool {
-        self.index.position(&id.network).is_some()
     }
 
     /// Returns the partitions whose failed handoffs close the gate for a move of `id`. Empty if it is open.
@@ -251,21 +247,54 @@ impl<'a> Gate<'a> {
         }
     }
 
+    /// Counts the handoffs that are in progress or have failed.
     fn count_handoffs(&mut self) {
-        let mut usages = BTreeMap::new();
-        for (id, facts) in active(self.state) {
-            let Some(handoff) = &facts.handoff else { continue };
-            let Some(at) = self.index.position(&id.network) else { continue };
-            let view = self.views[at].0;
-            let Some(number) = view.partition(id) else { continue };
-            // A forced drain also empties a worker whose partitions fit nowhere else: the operator has asked for that.
-            if handoff.purpose == Purpose::Drain && view.worker_of[number as usize].is_none() {
-                let usage = usages.entry(at).or_insert_with(|| Usage::without_traffic(view));
-                if view.worker_numbers().all(|it| usage.rule(number, it).is_some()) {
-                    continue;
+        let views: Vec<&ClusterView> = self.views.iter().map(|(view, _)| *view).collect();
+        for view in views {
+            let mut usage = None;
+            for (id, facts) in view.selection.active(self.state) {
+                let Some(handoff) = &facts.handoff else { continue };
+                let Some(number) = view.partition(id) else { continue };
+                let has_succeeded = handoff.ended_ms.is_some() && !handoff.has_failed;
+                // A forced drain also empties a worker whose partitions fit nowhere else: the operator has asked for that.
+                let mut fits_nowhere = || {
+                    let usage = usage.get_or_insert_with(|| Usage::without_traffic(view));
+                    view.worker_numbers().all(|it| usage.rule(number, it).is_some())
+                };
+                let is_stranded = handoff.purpose == Purpose::Drain
+                    && view.worker_of[number as usize].is_none()
+                    && fits_nowhere();
+                if !has_succeeded && !is_stranded {
+                    self.count(id, handoff);
                 }
             }
-            self.count(id, handoff);
+        }
+    }
+
+    /// Counts the handoffs that have succeeded while some of these operations waited. Each comes with the time since when it waits.
+    /// Call it once, before [`Self::admit`].
+    pub(crate) fn count_successes<'o>(
+        &mut self,
+        waiting: impl Iterator<Item = (&'o PartitionId, u64)>,
+    ) {
+        let mut oldest_ms = BTreeMap::<usize, u64>::new();
+        for (id, since_ms) in waiting {
+            let Some(at) = self.index.position(&id.network) else { continue };
+            let oldest_ms = oldest_ms.entry(at).or_insert(since_ms);
+            *oldest_ms = since_ms.min(*oldest_ms);
+        }
+
+        let state = self.state;
+        for (at, since_ms) in oldest_ms {
+            for network in self.views[at].0.network_names() {
+                for id in completed_in(state, &network, since_ms) {
+                    if let Some(handoff) =
+                        of_partition(state, id).and_then(|it| it.handoff.as_ref())
+                    {
+                        self.count(id, handoff);
+                    }
+                }
+            }
         }
         self.windows.values_mut().for_each(|it| it.successes_ms.sort_unstable());
     }

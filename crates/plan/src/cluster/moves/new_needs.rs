@@ -24,7 +24,6 @@ type Class = (Name, Vec<(Name, u64)>, BTreeMap<String, String>);
 pub(super) struct Supply<'a> {
     state: &'a State,
     room: Room<'a>,
-    workers: Vec<Name>,
     /// What those shards will add to their grants, by pool.
     claimed: BTreeMap<Name, Resources>,
     /// The outcomes of the searches for a worker since the last claim.
@@ -33,11 +32,9 @@ pub(super) struct Supply<'a> {
 
 impl<'a> Supply<'a> {
     pub(super) fn of(state: &'a State) -> Self {
-        let workers = state.live_workers().filter(|(_, it)| it.state == WorkerState::Active);
         let mut supply = Self {
             state,
             room: Room::of(state),
-            workers: workers.map(|(name, _)| name).collect(),
             claimed: BTreeMap::new(),
             takers: BTreeMap::new(),
         };
@@ -142,8 +139,11 @@ impl<'a> Supply<'a> {
 
         let demand = needs.worker.iter().map(|(resource, amount)| (resource.clone(), amount));
         let class = (id.network.clone(), demand.collect(), needs.requires.clone());
-        let Self { room, workers, takers, .. } = self;
-        let search = || workers.iter().find(|it| room.lack_with(id, needs, it).is_none()).cloned();
+        let Self { state, room, takers, .. } = self;
+        let search = || {
+            let mut workers = state.live_workers_of(&id.network).map(|(name, _)| name);
+            workers.find(|name| room.lack_with(id, needs, name).is_none())
+        };
         takers.entry(class).or_insert_with(search).clone()
     }
 }

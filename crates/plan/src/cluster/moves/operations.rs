@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
-    Kind, Partition, PartitionId, PartitionState, Replicas, State, WorkerState,
+    Kind, Name, Partition, PartitionId, PartitionState, Replicas, State, WorkerState,
     internal::{
         needs::{has_new_needs, is_outdated},
         policy::{
@@ -13,7 +13,7 @@ use quorate_core::{
             ownership_options,
         },
         room::{Room, is_protected},
-        shard_set, unsettled, unsettled_in,
+        unsettled_in, with_unsettled,
     },
 };
 
@@ -24,6 +24,7 @@ use super::{
 use crate::cluster::view::{
     ClusterView,
     scopes::{Scope, Scopes},
+    selection::Selection,
 };
 
 /// A partition's way to its next owner.
@@ -67,34 +68,35 @@ pub enum Step {
     Load,
 }
 
-/// Returns false if there is no operation. It needs no view.
+/// Returns false if no selected partition has an operation. It needs no view.
 #[must_use]
-pub fn may_have_operations(state: &State) -> bool {
-    may_resize(state) || active(state).any(|(_, it)| is_in_operation(it))
+pub fn may_have_operations(state: &State, selection: &Selection) -> bool {
+    selection.active(state).any(|(_, facts)| is_in_operation(facts))
+        || selection.networks(state).iter().any(|name| may_resize(state, name))
 }
 
-/// Returns the scopes that may have an operation.
+/// Returns the scopes that may have an operation. It reads one unsettled partition of each set that has any.
 #[must_use]
 pub fn scopes_with_operations(state: &State, scopes: &Scopes) -> BTreeSet<Scope> {
-    let mut found = BTreeSet::new();
+    let mut names: Vec<&Name> = Vec::new();
     for (id, _) in active(state).filter(|(_, facts)| is_in_operation(facts)) {
-        found.insert(scopes.of_network(&id.network));
+        if names.last() != Some(&&id.network) {
+            names.push(&id.network);
+        }
     }
-    if may_resize(state) {
-        for name in shard_set::names(state) {
-            if unsettled_in(state, &name).next().is_some()
-                && state.all_in::<Replicas>(&name).next().is_some()
-            {
-                found.insert(scopes.of_network(&name));
-            }
+    let mut found: BTreeSet<Scope> =
+        names.iter().map(|name| scopes.of_network(name).clone()).collect();
+
+    if state.records_of(Kind::Replicas).next().is_some() {
+        for name in with_unsettled(state).iter().filter(|name| may_resize(state, name)) {
+            found.insert(scopes.of_network(name).clone());
         }
     }
     found
 }
 
-fn may_resize(state: &State) -> bool {
-    state.records_of(Kind::Replicas).next().is_some()
-        && unsettled::<Partition>(state).next().is_some()
+fn may_resize(state: &State, set: &Name) -> bool {
+    unsettled_in(state, set).next().is_some() && state.all_in::<Replicas>(set).next().is_some()
 }
 
 /// Returns the operations of the partitions in a view of `state`, the most urgent and then the oldest first.
@@ -115,8 +117,8 @@ pub fn operations_in(views: &[&ClusterView], state: &State, now_ms: u64) -> Vec<
     // With whether each must pass the gate.
     let mut all = Vec::new();
 
-    for (id, facts) in active(state).filter(|(_, it)| is_in_operation(it)) {
-        if splitting.contains(id) || !gate.covers(id) {
+    for (id, facts) in views.iter().flat_map(|view| view.selection.active(state)) {
+        if !is_in_operation(facts) || splitting.contains(id) {
             continue;
         }
         let Some(partition) = state.partition(id) else { continue };
@@ -149,6 +151,9 @@ pub fn operations_in(views: &[&ClusterView], state: &State, now_ms: u64) -> Vec<
     }
 
     all.sort_by_key(|(it, _)| (it.purpose, it.since_ms));
+    let gated = all.iter().filter(|(it, is_gated)| *is_gated && it.step == Step::Release);
+    gate.count_successes(gated.map(|(it, _)| (&it.partition, it.since_ms)));
+
     let mut supply = None;
     for (operation, is_gated) in all.iter_mut().filter(|(it, _)| it.step == Step::Release) {
         let Operation { partition: id, purpose, since_ms, step } = operation;

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use quorate_core::{Name, State};
 
 use super::usage::Usage;
-use crate::cluster::view::{ClusterError, ClusterView, CountedAt, weights::share};
+use crate::cluster::view::{ClusterError, ClusterView, selection::Selection, weights::share};
 
 /// The load of a worker that has exactly its fair share.
 pub(crate) const FAIR_PPM: u64 = 1_000_000;
@@ -22,15 +22,48 @@ pub(crate) struct FairShare {
     partitions: usize,
 }
 
-/// Returns the load of each worker, in parts per million of its fair share. A partition that is moving counts at its target.
-/// O(n log n) in the number of partitions.
+/// The loads of workers, in parts per million of their fair shares. A partition that is moving counts at its target.
+#[derive(Debug)]
+pub struct WorkerLoads<'a> {
+    state: &'a State,
+    /// Of the scopes that have been read.
+    known: BTreeMap<Name, u64>,
+}
+
+impl<'a> WorkerLoads<'a> {
+    /// Reads nothing yet.
+    #[must_use]
+    pub fn of(state: &'a State) -> Self {
+        Self { state, known: BTreeMap::new() }
+    }
+
+    /// Returns `None` unless the worker has a session. The first call for a scope reads all its partitions.
+    ///
+    /// # Errors
+    /// Never fails for a state whose invariants hold.
+    pub fn get(&mut self, worker: &Name) -> Result<Option<u64>, ClusterError> {
+        let state = self.state;
+        let is_live = state.worker(worker).is_some_and(|found| found.session.is_some());
+        if is_live && !self.known.contains_key(worker) {
+            let selection = Selection::around_workers(state, [], [worker]);
+            let view = ClusterView::of_selection(state, selection)?;
+            let names = view.workers().iter().map(|worker| worker.name.clone());
+            self.known.extend(names.zip(Usage::without_traffic(&view).relative_loads()));
+        }
+        Ok(self.known.get(worker).copied())
+    }
+}
+
+/// Returns the [loads](WorkerLoads) of all live workers.
 ///
 /// # Errors
 /// Never fails for a state whose invariants hold.
 pub fn worker_loads(state: &State) -> Result<BTreeMap<Name, u64>, ClusterError> {
-    let view = ClusterView::counted_at(state, CountedAt::Target)?;
-    let names = view.workers().iter().map(|worker| worker.name.clone());
-    Ok(names.zip(Usage::without_traffic(&view).relative_loads()).collect())
+    let mut loads = WorkerLoads::of(state);
+    for (name, _) in state.live_workers() {
+        loads.get(&name)?;
+    }
+    Ok(loads.known)
 }
 
 impl FairShare {

@@ -11,6 +11,9 @@ use crate::cluster::{
     view::{Bytes, ClusterError, ClusterView, Wish, paged::Paged},
 };
 
+/// Fewer new shards than this lie in a few dozen nodes of the tree, whichever worker gets them.
+const RANGES_PARTITIONS_MIN: usize = 1_000;
+
 /// A worker that accepts partitions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Candidate {
@@ -48,15 +51,17 @@ pub fn grant(
     waiting: &BTreeMap<PartitionId, Wish>,
     candidates: &BTreeMap<Name, Candidate>,
 ) -> Vec<Grant> {
-    grant_within(view, state, (waiting, candidates), &Holds::of(state, state.time_ms()))
+    let holds = Holds::within(state, &view.selection, state.time_ms());
+    grant_within(view, state, waiting, candidates, &holds)
 }
 
 /// Like [`grant`], with holds that the caller has computed.
 #[must_use]
-pub fn grant_within(
+pub fn grant_within<'a>(
     view: &mut ClusterView,
     state: &State,
-    (waiting, candidates): (&BTreeMap<PartitionId, Wish>, &BTreeMap<Name, Candidate>),
+    waiting: impl IntoIterator<Item = (&'a PartitionId, &'a Wish)>,
+    candidates: &BTreeMap<Name, Candidate>,
     holds: &Holds,
 ) -> Vec<Grant> {
     view.tie_unowned(state, holds);
@@ -71,10 +76,10 @@ pub fn grant_within(
             None => {}
         }
     }
-    let mut numbers = Vec::with_capacity(waiting.len());
+    let mut numbers = Vec::new();
     for (id, wish) in waiting {
         let Some(number) = view.partition(id) else { continue };
-        view.partitions[number as usize].wish = wish.clone();
+        view.partitions[number as usize].wish = wish.clone().boxed();
         numbers.push((number, id));
     }
     view.bytes = bytes(state, view, &numbers, candidates);
@@ -82,11 +87,16 @@ pub fn grant_within(
     let mut draft = Draft::new(view, policy);
     draft.place_unowned();
 
-    let grants = numbers.into_iter().filter(|it| draft.moved[it.0 as usize]);
-    let grants = grants.filter_map(|(number, id)| {
-        let worker = view.workers[draft.usage.of(number)? as usize].name.clone();
+    let placed = numbers.iter().filter(|(number, _)| draft.moved[*number as usize]);
+    let mut placed: Vec<(u32, u32)> =
+        placed.filter_map(|&(number, _)| Some((number, draft.usage.of(number)?))).collect();
+    assign_in_ranges(view, &mut placed);
+
+    let grants = placed.into_iter().filter_map(|(number, worker)| {
+        let worker = view.workers[worker as usize].name.clone();
         let session = candidates.get(&worker)?.session;
-        Some(Grant { partition: id.clone(), owner: Owner { worker, session } })
+        let partition = view.partitions[number as usize].id.clone();
+        Some(Grant { partition, owner: Owner { worker, session } })
     });
     let grants: Vec<Grant> = grants.collect();
 
@@ -95,6 +105,40 @@ pub fn grant_within(
         (worker.state, worker.partitions_max) = declared;
     }
     grants
+}
+
+/// Exchanges the workers of a large hashed set's new shards, so that each worker gets a range of them. `placed` pairs partitions with
+/// workers.
+///
+/// Placement deals shards to the workers in turn. A command for one worker would then change a different node of the state's tree
+/// for each of its shards. No worker's load or number of shards changes, because only equal shards without a past take part.
+fn assign_in_ranges(view: &ClusterView, placed: &mut [(u32, u32)]) {
+    let spec = |partition: u32| &view.partitions[partition as usize];
+    let is_plain = |partition: u32| {
+        view.is_of_hashed_set(partition)
+            && spec(partition).wish.is_none()
+            && spec(partition).observed_ppm.is_none()
+            && !view.ties.of.contains_key(&partition)
+    };
+    let are_equal = |&(a, _): &(u32, u32), &(b, _): &(u32, u32)| {
+        is_plain(a)
+            && is_plain(b)
+            && spec(a).id.network == spec(b).id.network
+            && spec(a).demand == spec(b).demand
+            && spec(a).requires == spec(b).requires
+    };
+
+    // An edge of a single shard can bar that one from a worker.
+    if !view.ties.avoided.blame.is_empty() || !view.ties.reserved.is_empty() {
+        return;
+    }
+    for run in placed.chunk_by_mut(are_equal).filter(|run| run.len() >= RANGES_PARTITIONS_MIN) {
+        let mut workers: Vec<u32> = run.iter().map(|(_, worker)| *worker).collect();
+        workers.sort_unstable();
+        for ((_, assigned), worker) in run.iter_mut().zip(workers) {
+            *assigned = worker;
+        }
+    }
 }
 
 /// Computes the record size of each grant and each worker's byte budget. The record contains the

@@ -15,7 +15,7 @@ use crate::cluster::{
     balancing::rebalance::Draft,
     holds::Holds,
     policy::BalancePolicy,
-    view::{ClusterView, scopes::ViewIndex},
+    view::{ClusterView, selection::ViewIndex},
 };
 
 /// How well a worker suits a partition. Lower is better.
@@ -86,11 +86,11 @@ pub fn successors(
     }
 
     let index = ViewIndex::of(views.iter().map(|view| &**view));
-    let holds = Holds::of(state, now_ms);
     let with_choice = partitions.iter().filter(|id| choices(id).is_some() || needs_room(id));
     let needed: BTreeSet<usize> =
         with_choice.filter_map(|id| index.position(&id.network)).collect();
     for &at in &needed {
+        let holds = Holds::within(state, &views[at].selection, now_ms);
         views[at].tie(state, &holds);
     }
     let policy = BalancePolicy::of(state.settings());

@@ -301,7 +301,7 @@ impl ClusterView {
     /// Returns how much a partition should stay away from a worker: 0 if not at all, and most if it has just failed there.
     pub(crate) fn aversion(&self, partition: u32, worker: u32) -> usize {
         // A move that was accepted is completed: an operator may have named the worker.
-        let target = || self.partitions[partition as usize].wish.target.as_ref();
+        let target = || self.partitions[partition as usize].wish.as_ref()?.target.as_ref();
         let is_closed = self.ties.closed.contains(&worker)
             && target() != Some(&self.workers[worker as usize].name);
         let Some(tie) = self.ties.of.get(&partition) else {

@@ -13,7 +13,7 @@ use quorate_core::{Key, Load, LoadId, Name, State, Throughput};
 
 use super::{
     ClusterError, ClusterView, PartitionSpec, WorkerSpec, adjacency::Adjacency, fleets::Fleets,
-    follow::Extent, number, observed::Observed, scopes::Selection, sums::Sums,
+    follow::Extent, number, observed::Observed, selection::Selection, sums::Sums,
 };
 use crate::cluster::{
     balancing::join::{self, Joiners, SharePlan},
@@ -113,7 +113,8 @@ impl FleetViews {
     /// Plans the moves that can start now. `state` must be the one that was last followed.
     #[must_use]
     pub fn share_with(&mut self, state: &State, joiners: &Joiners) -> SharePlan {
-        self.share_under(state, joiners, &Holds::of(state, joiners.now_ms))
+        let holds = Holds::within(state, &self.cluster.selection, joiners.now_ms);
+        self.share_under(state, joiners, &holds)
     }
 
     /// Like `share_with`, with holds that the caller has computed.

@@ -31,7 +31,7 @@ use super::{
     adjacency::{Adjacency, bounded},
     from_state::{self, Implied, Reader, observed, rate, record, worker_spec},
     number,
-    scopes::Selection,
+    selection::Selection,
 };
 use crate::cluster::{holds::Holds, placement::ties::Ties};
 
@@ -71,7 +71,7 @@ impl ClusterView {
         let changed: Vec<&Key> = changed.into_iter().collect();
         let Some(extent) = self.update(state, &changed) else { return false };
         if matches!(extent, Extent::Workers | Extent::All) && self.counted == CountedAt::Target {
-            self.tie(state, &Holds::of(state, state.time_ms()));
+            self.tie(state, &Holds::within(state, &self.selection, state.time_ms()));
         }
         true
     }
@@ -112,7 +112,8 @@ impl ClusterView {
             false => self.follow_structure(state, workers, &networks)?,
         };
 
-        let implied = self.implied.clone().unwrap_or_else(|| Arc::new(Implied::of(state)));
+        let read_implied = || Arc::new(Implied::within(state, &self.selection));
+        let implied = self.implied.clone().unwrap_or_else(read_implied);
         let mut reader = Reader::new(state, self.counted, &implied);
         for key in changed {
             match key.kind {
@@ -322,7 +323,9 @@ impl ClusterView {
         key: &Key,
     ) -> Option<Extent> {
         let id = key.as_partition()?;
-        let spec = record(state, key).and_then(|it| reader.partition(it));
+        // Since the key changed, a set in another scope may have taken the name of its network.
+        let found = record(state, key).filter(|_| self.selection.contains(&id.network));
+        let spec = found.and_then(|it| reader.partition(it));
         if self.observed.is_none() && spec.as_ref().is_some_and(|it| it.observed_ppm.is_some()) {
             return None;
         }

@@ -27,7 +27,7 @@ use quorate_core::{
 use super::{
     ClusterError, ClusterView, CountedAt, Labels, PartitionSpec, Traffic, Wish, WorkerSpec,
     label_index::{ANY_COMPONENT, DECLARED, is_of_component},
-    scopes::{Scopes, Selection},
+    selection::Selection,
 };
 use crate::cluster::holds::Holds;
 
@@ -41,7 +41,7 @@ impl ClusterView {
         network: &Name,
         workers: Vec<WorkerSpec>,
     ) -> Result<Self, ClusterError> {
-        let implied = Implied::of(state);
+        let implied = Implied::within(state, &Selection::around(state, [network]));
         let mut partitions = Reader::new(state, CountedAt::Target, &implied).partitions_in(network);
         if !workers.iter().any(|it| names_networks(&it.labels)) {
             for partition in &mut partitions {
@@ -66,21 +66,33 @@ impl ClusterView {
     /// # Errors
     /// Never fails for a state whose invariants hold.
     pub fn of(state: &State) -> Result<Self, ClusterError> {
-        Ok(Self::of_selection(state, Selection::default())?.tied(state))
+        Self::within(state, Selection::default())
     }
 
     /// Like `of`, for a question about one set or network. It reads only the partitions that are planned together with those
-    /// of `network`. It has all workers, so that it can also say why one of another set is of no use.
+    /// of `network`. It also has the workers of the scope of `worker`, so that it can say why that one is of no use.
     ///
     /// # Errors
     /// Never fails for a state whose invariants hold.
-    pub fn around(state: &State, network: &Name) -> Result<Self, ClusterError> {
-        let scopes = Scopes::of(state);
-        let selection = scopes.select(&scopes.of_network(network));
-        Ok(Self::read(state, CountedAt::Target, selection, &Selection::default())?.tied(state))
+    pub fn around(
+        state: &State,
+        network: &Name,
+        worker: Option<&Name>,
+    ) -> Result<Self, ClusterError> {
+        let selection = Selection::around(state, [network]);
+        let with_workers = Selection::around_workers(state, [network], worker);
+        Ok(Self::read(state, CountedAt::Target, selection, &with_workers)?.tied(state))
     }
 
-    /// Like `of`, for a part of the cluster, and without the ownership policies: each plan of the balancer reads those.
+    /// Like `of`, for a part of the cluster.
+    ///
+    /// # Errors
+    /// Never fails for a state whose invariants hold.
+    pub fn within(state: &State, selection: Selection) -> Result<Self, ClusterError> {
+        Ok(Self::of_selection(state, selection)?.tied(state))
+    }
+
+    /// Like `within`, without the ownership policies: each plan of the balancer reads those.
     ///
     /// # Errors
     /// Never fails for a state whose invariants hold.
@@ -89,16 +101,16 @@ impl ClusterView {
     }
 
     fn tied(mut self, state: &State) -> Self {
-        self.tie(state, &Holds::of(state, state.time_ms()));
+        self.tie(state, &Holds::within(state, &self.selection, state.time_ms()));
         self
     }
 
-    /// Like `of`, for a plan that places one network as if its pool had granted it. Other partitions stay unowned.
+    /// Like `around`, for a plan that places one network as if its pool had granted it. Other partitions stay unowned.
     ///
     /// # Errors
     /// Never fails for a state whose invariants hold.
     pub fn placing_only(state: &State, network: &Name) -> Result<Self, ClusterError> {
-        let mut view = Self::of(state)?;
+        let mut view = Self::around(state, network, None)?;
         let waiting = view.sums.waiting.values().flatten();
         for partition in view.sums.unplaced.iter().chain(waiting).copied().collect::<Vec<_>>() {
             view.change(partition, |view| {
@@ -115,7 +127,7 @@ impl ClusterView {
     /// # Errors
     /// Never fails for a state whose invariants hold.
     pub fn of_owners(state: &State) -> Result<Self, ClusterError> {
-        Self::counted_at(state, CountedAt::Owner)
+        Self::of_selected_owners(state, Selection::default())
     }
 
     /// Like `of_owners`, for a part of the cluster.
@@ -124,11 +136,6 @@ impl ClusterView {
     /// Never fails for a state whose invariants hold.
     pub fn of_selected_owners(state: &State, selection: Selection) -> Result<Self, ClusterError> {
         Self::read(state, CountedAt::Owner, selection.clone(), &selection)
-    }
-
-    /// Builds a view of the whole state, without ties.
-    pub(crate) fn counted_at(state: &State, counted: CountedAt) -> Result<Self, ClusterError> {
-        Self::read(state, counted, Selection::default(), &Selection::default())
     }
 
     /// Builds a view of the partitions of `selection`, and of the workers of `with_workers`, which must include it.
@@ -222,12 +229,8 @@ impl Implied {
         of(self) == of(other) && self.claimed.get(network) == other.claimed.get(network)
     }
 
-    pub(crate) fn of(state: &State) -> Self {
-        Self::within(state, &Selection::default())
-    }
-
     /// Reads only the selected workers, sets and networks. No other worker can run their partitions.
-    pub(super) fn within(state: &State, selection: &Selection) -> Self {
+    pub(crate) fn within(state: &State, selection: &Selection) -> Self {
         let all = selection.distinct_workers(state);
         let workers = || all.iter().copied();
         let set_records = selection.definitions::<Set>(state);
@@ -243,9 +246,11 @@ impl Implied {
         let is_declined = |name: &&Name| choosy.iter().any(|worker| !serves(state, worker, name));
         let declined = network_names().filter(is_declined).cloned().collect();
         // All workers of a set declare its component, so its first and its last need not cause a rebuild.
-        let components = selection.is_one_set() || workers().any(|it| names_components(&it.labels));
+        let components =
+            selection.only_sets().is_some() || workers().any(|it| names_components(&it.labels));
         let is_mixed = components && workers().any(|worker| !names_components(&worker.labels));
-        let claimed = if is_mixed { claimed_components(state) } else { BTreeMap::new() };
+        let claimed =
+            if is_mixed { claimed_components(state, network_names()) } else { BTreeMap::new() };
 
         let mut sets = BTreeMap::new();
         for (name, set, _) in set_records {
@@ -267,28 +272,28 @@ pub(crate) fn member_label(set: &Name) -> String {
     format!("{MEMBER_LABEL}{set}")
 }
 
-fn claimed_components(state: &State) -> BTreeMap<Name, BTreeSet<String>> {
+fn claimed_components<'a>(
+    state: &State,
+    networks: impl Iterator<Item = &'a Name>,
+) -> BTreeMap<Name, BTreeSet<String>> {
     let declarers = Declarers::of(state);
     let mut claimed = BTreeMap::new();
-    for (name, ..) in records::<Network>(state) {
-        let labels = declarers.components(&name).map(component_label).collect();
-        claimed.insert(name, labels);
+    for name in networks {
+        let labels = declarers.components(name).map(component_label).collect();
+        claimed.insert(name.clone(), labels);
     }
     claimed
 }
 
-/// Returns the workers that have a session. One that is down owns nothing and takes nothing, so a view leaves it out.
-pub(crate) fn workers(state: &State, implied: &Implied) -> Vec<WorkerSpec> {
-    workers_within(state, implied, &Selection::default())
-}
-
-pub(super) fn workers_within(
+/// Returns the selected workers that have a session. One that is down owns nothing and takes nothing, so a view leaves it out.
+pub(crate) fn workers_within(
     state: &State,
     implied: &Implied,
     selection: &Selection,
 ) -> Vec<WorkerSpec> {
-    let selected = selection.workers(state).into_iter();
-    selected.map(|found| worker_spec(state, implied, found)).collect()
+    let selected = selection.live_workers(state).into_iter();
+    let records = selected.filter_map(|(name, _)| record(state, &Key::worker(&name)));
+    records.map(|found| worker_spec(state, implied, found)).collect()
 }
 
 pub(crate) fn worker_spec(
@@ -432,12 +437,8 @@ impl<'a> Reader<'a> {
         Self { state, at, implied, clearance: Clearance::of(state), labels: BTreeSet::new() }
     }
 
-    pub(crate) fn partitions(&mut self) -> Vec<PartitionSpec> {
-        records(self.state).filter_map(|found| self.partition(found)).collect()
-    }
-
     /// Returns the partitions of one network, sorted by id.
-    pub(super) fn partitions_in(&mut self, network: &Name) -> Vec<PartitionSpec> {
+    pub(crate) fn partitions_in(&mut self, network: &Name) -> Vec<PartitionSpec> {
         let range = KeyRange::in_network(Kind::Partition, network);
         let records = self.state.range(&range).filter_map(|(key, record)| typed(key, record));
         let mut partitions = Vec::with_capacity(self.state.partitions_in(network) as usize);
@@ -485,7 +486,7 @@ impl<'a> Reader<'a> {
             rests: moving || deleted,
             is_deleted: deleted,
             is_waiting,
-            wish: Wish { target, avoid: None },
+            wish: Wish { target, avoid: None }.boxed(),
             id,
         })
     }

@@ -16,6 +16,7 @@ pub(crate) mod label_index;
 mod observed;
 pub(crate) mod paged;
 pub(crate) mod scopes;
+pub(crate) mod selection;
 mod sets;
 pub(crate) mod sums;
 pub(crate) mod topology;
@@ -34,8 +35,8 @@ use super::{
     placement::ties::Ties,
     view::{
         adjacency::Adjacency, amounts::Amounts, fleets::Fleets, from_state::Implied,
-        groups::Groups, label_index::lacked, observed::Observed, paged::Paged, scopes::Selection,
-        sums::Sums, topology::Topology,
+        groups::Groups, label_index::lacked, observed::Observed, paged::Paged,
+        selection::Selection, sums::Sums, topology::Topology,
     },
 };
 
@@ -93,8 +94,8 @@ pub struct PartitionSpec {
     pub is_deleted: bool,
     /// Whether it is unowned and may not be assigned yet, as when its pool has not granted it. It is not placed, and adds no load.
     pub is_waiting: bool,
-    /// The placement preference that applies when the partition needs a worker.
-    pub wish: Wish,
+    /// The placement preference that applies when the partition needs a worker. Boxed, since a served partition has none.
+    pub wish: Option<Box<Wish>>,
 }
 
 impl PartitionSpec {
@@ -113,7 +114,7 @@ impl PartitionSpec {
             rests: false,
             is_deleted: false,
             is_waiting: false,
-            wish: Wish::default(),
+            wish: None,
         }
     }
 }
@@ -125,6 +126,14 @@ pub struct Wish {
     pub target: Option<Name>,
     /// A worker to choose only if the partition fits on no other.
     pub avoid: Option<Name>,
+}
+
+impl Wish {
+    /// Returns it as a partition holds it: `None` if it prefers nothing.
+    #[must_use]
+    pub fn boxed(self) -> Option<Box<Self>> {
+        (self != Self::default()).then(|| Box::new(self))
+    }
 }
 
 /// The traffic from one partition to another.
@@ -378,6 +387,12 @@ impl ClusterView {
         if let Some(partition) = self.partition(id) {
             self.partitions[partition as usize].rests = rests;
         }
+    }
+
+    /// Returns the part of the cluster that the view contains.
+    #[must_use]
+    pub fn selection(&self) -> &Selection {
+        &self.selection
     }
 
     /// Returns the workers, sorted by name.

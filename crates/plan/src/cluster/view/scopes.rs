@@ -1,267 +1,220 @@
 //! Divides a cluster into scopes, each of which is planned with a view of its own.
 //!
-//! A set is a scope, because no worker of it can run anything else. All dataflow networks share one scope, since they share their
-//! workers. These sets are planned together with the networks:
+//! A set is a scope, because no worker of it can run anything else. Sets that are joined by edges form one scope, because a detour
+//! around a dead link considers the workers at both ends. All dataflow networks share one scope, since they share their workers.
+//! These sets are planned together with the networks, and so are the sets that are joined to them:
 //!
 //! - one that is still stored as a network;
-//! - one with an edge to or from another set, because a detour around a dead link considers the workers at both ends;
 //! - one with a worker that has registered for more than this set, which no library of Quorate does.
 //!
 //! Invariant: each partition and each live worker is in exactly one scope, and a partition fits only on workers of its own.
 //! Pools and the named units of hosts are not divided: the checks for those read the state, and not a view.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
-    Edge, Key, KeyRange, Kind, Name, Partition, RecordValue, Revision, Set, State, Worker,
-    internal::shard_set::{is_dedicated, set_of, sets_of},
+    Key, Name, Network, Partition, Set, State, Worker,
+    internal::{
+        link::neighbor_sets,
+        shard_set::{is_dedicated, set_of},
+    },
 };
 
-use super::{
-    ClusterView,
-    from_state::{record, records},
-};
+use super::selection::{Selection, with_partitions};
 
 /// Identifies a part of the cluster that is planned by itself.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Scope {
-    /// The dataflow networks, and the sets that cannot be planned by themselves.
+    /// The dataflow networks, and the sets that cannot be planned apart from them.
     Shared,
-    /// One set. It may have only workers so far, or only the partitions that they have yet to release.
-    Set(Name),
+    /// This set, and the sets with later names that are joined to it. A set may have only workers so far, or only the partitions
+    /// that they have yet to release.
+    Sets(Name),
 }
 
-/// The sets that are scopes, each with the names of its live workers.
-type Separate = BTreeMap<Name, Arc<BTreeSet<Name>>>;
-
-/// The scopes of one state. They change only with its workers, sets, networks and edges.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+/// The scopes of one state. They change only with its workers, sets, networks and edges, and when the last partition of a name ends.
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Scopes {
-    separate: Arc<Separate>,
-    /// The sets in the shared scope.
-    shared: BTreeSet<Name>,
-    /// Those of them that have an edge to or from another set.
-    connected: BTreeSet<Name>,
+    /// The scope of each set and network.
+    of_names: BTreeMap<Name, Scope>,
+    /// Invariant: the reverse of `of_names`. It always has the shared scope.
+    selections: BTreeMap<Scope, Selection>,
 }
 
-/// The workers and partitions that a view contains. The default is the whole cluster.
-#[derive(Debug, Clone, Default)]
-pub struct Selection(Selected);
-
-#[derive(Debug, Clone, Default)]
-enum Selected {
-    #[default]
-    All,
-    Set {
-        name: Name,
-        workers: Arc<BTreeSet<Name>>,
-    },
-    AllBut(Arc<Separate>),
-}
-
-/// Finds the view that contains a set or network, among the views of different scopes.
-#[derive(Debug, Default)]
-pub(crate) struct ViewIndex {
-    of_sets: BTreeMap<Name, usize>,
-    others: Vec<(usize, Selection)>,
+impl Default for Scopes {
+    fn default() -> Self {
+        let shared = Selection::of_names(BTreeSet::new(), true);
+        Self { of_names: BTreeMap::new(), selections: [(Scope::Shared, shared)].into() }
+    }
 }
 
 impl Scopes {
-    /// Reads all live workers, sets and edges, and no partition.
+    /// Reads a few records of each set and network.
     #[must_use]
     pub fn of(state: &State) -> Self {
-        let mut scopes = Self::default();
-        scopes.read_edges(state);
-        let mut names = scopes.connected.clone();
+        let mut names: BTreeSet<Name> = with_partitions(state).into_iter().collect();
         names.extend(state.all::<Set>().map(|(name, _)| name));
-        names.extend(state.live_workers().flat_map(|(_, worker)| sets_of(worker)));
-        for name in &names {
-            scopes.read_set(state, name);
-        }
+        names.extend(state.all::<Network>().map(|(name, _)| name));
+        names.extend(state.sets_with_workers().cloned());
+
+        let mut scopes = Self::default();
+        scopes.read(state, names);
         scopes
     }
 
-    /// Reads all edges. After one has changed, call this, and then [`Self::read_set`] for both its ends.
-    pub fn read_edges(&mut self, state: &State) {
-        self.connected.clear();
-        for (edge, _) in state.all::<Edge>() {
-            if edge.from.set() != edge.to.set() {
-                self.connected.extend([edge.from.set().clone(), edge.to.set().clone()]);
+    /// Finds the scopes of these names again, after a change of the set or network, of a worker with a label for it, or of an edge.
+    /// Returns the names whose scope has changed, each with its former scope.
+    pub fn read(&mut self, state: &State, mut names: BTreeSet<Name>) -> Vec<(Name, Option<Scope>)> {
+        let mut changed = Vec::new();
+        while let Some(name) = names.pop_first() {
+            let group = joined_sets(state, name);
+            let scope = scope_of_group(state, &group);
+            for member in group {
+                names.remove(&member);
+                let before = self.of_names.get(&member).cloned();
+                if before != scope {
+                    self.reassign(&member, scope.clone());
+                    changed.push((member, before));
+                }
             }
         }
-    }
-
-    /// Finds the scope of one name again, after the set or network of that name, or a worker with a label for it, has changed.
-    /// The end of a network's partition also counts.
-    pub fn read_set(&mut self, state: &State, name: &Name) {
-        let mut workers = BTreeSet::new();
-        let mut is_shared = self.connected.contains(name);
-        for (worker_name, worker) in state.live_workers_of(name) {
-            is_shared |= !is_dedicated(worker);
-            workers.insert(worker_name);
-        }
-        let has_record = state.get(&Key::set(name)).is_some();
-        let is_set = has_record || !workers.is_empty();
-        is_shared |= !has_record && is_set && is_network(state, name);
-
-        if is_shared {
-            self.shared.insert(name.clone());
-        } else {
-            self.shared.remove(name);
-        }
-        if is_set && !is_shared {
-            Arc::make_mut(&mut self.separate).insert(name.clone(), Arc::new(workers));
-        } else if self.separate.contains_key(name) {
-            Arc::make_mut(&mut self.separate).remove(name);
-        }
+        changed
     }
 
     /// Returns all scopes.
-    pub fn all(&self) -> impl Iterator<Item = Scope> {
-        let sets = self.separate.keys().cloned().map(Scope::Set);
-        std::iter::once(Scope::Shared).chain(sets)
+    pub fn all(&self) -> impl Iterator<Item = (&Scope, &Selection)> {
+        self.selections.iter()
     }
 
-    /// Returns the sets in the shared scope.
+    /// Returns the scope of a name that has a record, a partition or a live worker.
     #[must_use]
-    pub fn shared_sets(&self) -> &BTreeSet<Name> {
-        &self.shared
+    pub fn find(&self, name: &Name) -> Option<&Scope> {
+        self.of_names.get(name)
     }
 
-    /// Returns the scope of a set or network.
+    /// Returns the scope of a set or network. That of an unknown name is the shared one.
     #[must_use]
-    pub fn of_network(&self, name: &Name) -> Scope {
-        if self.separate.contains_key(name) { Scope::Set(name.clone()) } else { Scope::Shared }
+    pub fn of_network(&self, name: &Name) -> &Scope {
+        self.find(name).unwrap_or(&Scope::Shared)
     }
 
     /// Returns the scope of a worker.
     #[must_use]
-    pub fn of_worker(&self, worker: &Worker) -> Scope {
-        set_of(worker).map_or(Scope::Shared, |set| self.of_network(&set))
+    pub fn of_worker(&self, worker: &Worker) -> &Scope {
+        let set = set_of(worker).filter(|_| is_dedicated(worker));
+        set.map_or(&Scope::Shared, |set| self.of_network(&set))
     }
 
-    /// Returns whether a scope is a set without a live worker, in which nothing can be planned.
-    #[must_use]
-    pub fn lacks_workers(&self, scope: &Scope) -> bool {
-        match scope {
-            Scope::Shared => false,
-            Scope::Set(name) => self.separate.get(name).is_none_or(|workers| workers.is_empty()),
-        }
-    }
-
-    /// Returns what the view of a scope contains.
+    /// Returns what a scope contains.
     #[must_use]
     pub fn select(&self, scope: &Scope) -> Selection {
-        Selection(match scope {
-            Scope::Shared => Selected::AllBut(Arc::clone(&self.separate)),
-            Scope::Set(name) => {
-                let workers = self.separate.get(name).cloned().unwrap_or_default();
-                Selected::Set { name: name.clone(), workers }
+        let known = self.selections.get(scope).cloned();
+        known.unwrap_or_else(|| Selection::of_names(BTreeSet::new(), false))
+    }
+
+    fn reassign(&mut self, name: &Name, scope: Option<Scope>) {
+        if let Some(before) = self.of_names.remove(name)
+            && let Some(selection) = self.selections.get_mut(&before)
+        {
+            let is_empty = selection.remove(name);
+            if is_empty && before != Scope::Shared {
+                self.selections.remove(&before);
             }
-        })
+        }
+        if let Some(scope) = scope {
+            let none = || Selection::of_names(BTreeSet::new(), false);
+            self.selections.entry(scope.clone()).or_insert_with(none).insert(name.clone());
+            self.of_names.insert(name.clone(), scope);
+        }
     }
 }
 
 impl Selection {
-    /// Returns the selected sets and networks that have partitions. Reads one partition of each.
+    /// Selects the scopes of some sets and networks. It reads nothing of other scopes.
     #[must_use]
-    pub fn networks(&self, state: &State) -> Vec<Name> {
-        if let Selected::Set { name, .. } = &self.0 {
-            return vec![name.clone()];
+    pub fn around<'a>(state: &State, networks: impl IntoIterator<Item = &'a Name>) -> Self {
+        Self::of_scopes(state, networks.into_iter().cloned(), false)
+    }
+
+    /// Like [`Self::around`], and also selects the scopes of these workers. Unknown workers are skipped.
+    #[must_use]
+    pub fn around_workers<'a>(
+        state: &State,
+        networks: impl IntoIterator<Item = &'a Name>,
+        workers: impl IntoIterator<Item = &'a Name>,
+    ) -> Self {
+        let mut names: Vec<Name> = networks.into_iter().cloned().collect();
+        let mut is_shared = false;
+        for worker in workers.into_iter().filter_map(|name| state.worker(name)) {
+            names.extend(set_of(worker));
+            is_shared |= !is_dedicated(worker);
+        }
+        Self::of_scopes(state, names, is_shared)
+    }
+
+    fn of_scopes(state: &State, wanted: impl IntoIterator<Item = Name>, is_shared: bool) -> Self {
+        let mut names = BTreeSet::new();
+        let add = |names: &mut BTreeSet<Name>, name: Name| {
+            if !names.contains(&name) {
+                names.extend(joined_sets(state, name));
+            }
+        };
+        for name in wanted {
+            add(&mut names, name);
         }
 
-        let mut names = Vec::new();
-        let mut rest = KeyRange::all(Kind::Partition);
-        loop {
-            let first = state.range(&rest).find_map(|(key, _)| key.as_partition());
-            let Some(id) = first else { return names };
-            // The keys of its partitions begin with `NAME/`, and `0` is the character after the slash.
-            let start = format!("{}0", id.network).into();
-            rest = KeyRange::Bounds { kind: Kind::Partition, start, end: Default::default() };
-            if self.contains(&id.network) {
-                names.push(id.network);
+        let is_shared = is_shared || names.iter().any(|name| is_in_shared_scope(state, name));
+        if is_shared {
+            names.extend(state.all::<Network>().map(|(name, _)| name));
+            for set in state.sets_with_shared_workers() {
+                add(&mut names, set.clone());
             }
         }
-    }
-
-    /// Returns whether a set or network is selected.
-    pub(crate) fn contains(&self, network: &Name) -> bool {
-        match &self.0 {
-            Selected::All => true,
-            Selected::Set { name, .. } => name == network,
-            Selected::AllBut(sets) => !sets.contains_key(network),
-        }
-    }
-
-    pub(super) fn contains_worker(&self, worker: &Worker) -> bool {
-        match (&self.0, set_of(worker)) {
-            (_, Some(set)) => self.contains(&set),
-            (Selected::Set { .. }, None) => false,
-            (_, None) => true,
-        }
-    }
-
-    pub(super) fn is_one_set(&self) -> bool {
-        matches!(self.0, Selected::Set { .. })
-    }
-
-    /// Returns the selected workers whose labels can change what partitions require. Some of them may be down.
-    pub(super) fn distinct_workers<'a>(&self, state: &'a State) -> Vec<&'a Worker> {
-        if self.is_one_set() {
-            return self.workers(state).into_iter().map(|(_, worker, _)| worker).collect();
-        }
-        state.distinct_workers().filter(|worker| self.contains_worker(worker)).collect()
-    }
-
-    /// Returns the selected live workers, with their modification revisions.
-    pub(super) fn workers<'a>(&self, state: &'a State) -> Vec<(Name, &'a Worker, Revision)> {
-        let read = |name: &Name| record::<Worker>(state, &Key::worker(name));
-        if let Selected::Set { workers, .. } = &self.0 {
-            return workers.iter().filter_map(read).collect();
-        }
-        let selected = state.live_workers().filter(|(_, worker)| self.contains_worker(worker));
-        selected.filter_map(|(name, _)| read(&name)).collect()
-    }
-
-    /// Returns the selected records of sets, or those of networks, with their modification revisions.
-    pub(super) fn definitions<'a, T: RecordValue<Id = Name>>(
-        &self,
-        state: &'a State,
-    ) -> Vec<(Name, &'a T, Revision)> {
-        if let Selected::Set { name, .. } = &self.0 {
-            return Vec::from_iter(record::<T>(state, &Key::of::<T>(name)));
-        }
-        records::<T>(state).filter(|(name, ..)| self.contains(name)).collect()
+        Self::of_names(names, is_shared)
     }
 }
 
-impl ViewIndex {
-    pub(crate) fn of<'a>(views: impl IntoIterator<Item = &'a ClusterView>) -> Self {
-        let mut index = Self::default();
-        for (at, view) in views.into_iter().enumerate() {
-            match &view.selection.0 {
-                Selected::Set { name, .. } => _ = index.of_sets.insert(name.clone(), at),
-                _ => index.others.push((at, view.selection.clone())),
+/// Returns a set, and all that a path of edges joins to it.
+fn joined_sets(state: &State, name: Name) -> BTreeSet<Name> {
+    let mut group = BTreeSet::from([name.clone()]);
+    let mut unvisited = vec![name];
+    while let Some(set) = unvisited.pop() {
+        for neighbor in neighbor_sets(state, &set) {
+            if group.insert(neighbor.clone()) {
+                unvisited.push(neighbor.clone());
             }
         }
-        index
     }
-
-    pub(crate) fn position(&self, network: &Name) -> Option<usize> {
-        if let Some(at) = self.of_sets.get(network) {
-            return Some(*at);
-        }
-        let found = self.others.iter().find(|(_, selection)| selection.contains(network));
-        found.map(|(at, _)| *at)
-    }
+    group
 }
 
-/// Returns whether there is a network of this name, or a partition that the workers of a deleted one have yet to release.
-fn is_network(state: &State, name: &Name) -> bool {
-    let first = state.all_in::<Partition>(name).next();
+/// Returns `None` for a name that has no record, partition or live worker.
+fn scope_of_group(state: &State, group: &BTreeSet<Name>) -> Option<Scope> {
+    if group.iter().any(|name| is_in_shared_scope(state, name)) {
+        return Some(Scope::Shared);
+    }
+    let first = group.first()?;
+    let exists = state.get(&Key::set(first)).is_some() || has_workers(state, first);
+    exists.then(|| Scope::Sets(first.clone()))
+}
+
+/// Returns whether a name is in the shared scope, whatever it is joined to.
+fn is_in_shared_scope(state: &State, name: &Name) -> bool {
+    if state.has_shared_workers(name) {
+        return true;
+    }
+    if state.get(&Key::set(name)).is_some() {
+        return false;
+    }
+
+    // A deleted set or network has partitions until its workers have released them.
+    let is_shared = |(_, partition): (_, &Partition)| {
+        !partition.processes.is_empty() || !has_workers(state, name)
+    };
     state.get(&Key::network(name)).is_some()
-        || first.is_some_and(|(_, partition)| !partition.processes.is_empty())
+        || state.all_in::<Partition>(name).next().is_some_and(is_shared)
+}
+
+fn has_workers(state: &State, set: &Name) -> bool {
+    state.live_workers_of(set).next().is_some()
 }

@@ -37,6 +37,12 @@ impl ClusterView {
             && self.implied.as_ref().is_some_and(|implied| implied.is_named(&spec.id.network))
     }
 
+    /// Returns whether a partition belongs to a hashed set that is a record.
+    pub(crate) fn is_of_hashed_set(&self, partition: u32) -> bool {
+        let set = &self.partitions[partition as usize].id.network;
+        self.is_of_set(partition) && self.implied.as_ref().is_some_and(|it| !it.is_named(set))
+    }
+
     /// Counts the partitions of a set or network.
     #[must_use]
     pub fn count_in(&self, network: &Name) -> usize {

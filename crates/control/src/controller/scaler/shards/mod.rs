@@ -100,7 +100,7 @@ impl Pass<'_> {
                 && self.has_room(name, first, instances)
                 && self.load_ppm(name) < target_ppm
         };
-        let free = self.state.live_workers().filter(is_free).count();
+        let free = self.state.shared_workers().filter(is_free).count();
         let workers = u32::try_from(hosts.len() + free).unwrap_or(u32::MAX);
         let is_confined = |place: &Place| {
             place.parallelism >= first.parallelism.max

@@ -1,9 +1,9 @@
 //! Shard sets as records, and the ids of named partitions.
 
 use quorate_core::{
-    Command, Key, Record, Set, SetCommand, ShardSetOptions,
+    Command, Epoch, Key, Record, Set, SetCommand, ShardSetOptions,
     fixtures::{name, partition},
-    internal::{policy::PolicyRecord, shard_set::Members},
+    internal::{policy::PolicyRecord, shard_set::Members, status::Report},
 };
 
 use super::Golden;
@@ -35,5 +35,6 @@ pub(super) fn add(golden: &mut Golden) {
     policy.partition.must_release = true;
     let records = [Record::Set(set.into()), Record::Policy(policy.into())];
     golden.add("sets.records", &(Key::set(&name("s")), records));
+    golden.add("sets.stopped", &Report::Stopped(Epoch::default()));
     golden.add("sets.ids", &["s/7", "s/07", "s/eu/größe"].map(partition));
 }

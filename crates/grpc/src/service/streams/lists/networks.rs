@@ -11,7 +11,7 @@ use quorate_core::{
         shard_set::{ShardSet, former, names},
     },
 };
-use quorate_plan::internal::{DescribedHold, describe_holds};
+use quorate_plan::internal::{DescribedHold, Selection, describe_holds, describe_holds_within};
 use quorate_proto::{
     ConvertError,
     convert::{connection, write::partition_id},
@@ -162,6 +162,8 @@ impl List for v1::ListHoldsRequest {
 
     fn read(&self, state: &State, header: Header, pager: &mut Pager) -> Outcome<Self> {
         let ranges = [range(Kind::Partition, &self.network)?, selected(self)?];
+        let network = PartitionId::parse(&self.partition).map(|id| id.network);
+        let network = network.or_else(|| Name::new(&self.network).ok());
         let now_ms = pager.now_ms.max(state.time_ms());
         let visible = pager.visible.clone();
         let groups = pager.section(|start| {
@@ -171,8 +173,15 @@ impl List for v1::ListHoldsRequest {
                     && visible.may_read(&Key::partition(id))
                     && ranges.iter().all(|it| it.contains(&Key::partition(id)))
             };
+            let holds = match &network {
+                Some(name) => {
+                    let selection = Selection::around(state, [name]);
+                    describe_holds_within(state, &selection, now_ms, is_wanted)
+                }
+                None => describe_holds(state, now_ms, is_wanted),
+            };
             let mut groups = BTreeMap::<_, Self::Response>::new();
-            for found in describe_holds(state, now_ms, is_wanted) {
+            for found in holds {
                 groups.entry(found.partition.clone()).or_default().holds.push(hold(&found, now_ms));
             }
             groups.into_iter().map(|(id, group)| (id.to_string().into(), Some(group)))

@@ -12,7 +12,7 @@ use quorate_core::{
     },
     streams::view::{Grant, Path, Route},
 };
-use quorate_plan::internal::{describe_holds, describe_waits};
+use quorate_plan::internal::{Selection, describe_holds_within, describe_waits};
 use quorate_proto::{
     ConvertError, ErrorDetails, Reason,
     convert::{
@@ -326,7 +326,9 @@ fn holds(state: &State, routes: &[v1::Route], now_ms: u64) -> Vec<v1::Hold> {
     let now_ms = now_ms.max(state.time_ms());
     let ids: BTreeSet<_> =
         routes.iter().filter_map(|it| PartitionId::parse(&it.partition)).collect();
-    describe_holds(state, now_ms, |id| ids.contains(id)).iter().map(|it| hold(it, now_ms)).collect()
+    let selection = Selection::around(state, ids.iter().map(|id| &id.network));
+    let holds = describe_holds_within(state, &selection, now_ms, |id| ids.contains(id));
+    holds.iter().map(|it| hold(it, now_ms)).collect()
 }
 
 fn waits(state: &State, ids: &BTreeSet<AllocationId>, now_ms: u64) -> Vec<v1::Wait> {

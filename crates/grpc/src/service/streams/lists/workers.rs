@@ -6,7 +6,7 @@ use quorate_core::{
     Key, KeyRange, Kind, Name, Need, Record, SessionId, State, Worker,
     internal::{job_of_session, needs::units_of_worker, partial, policy::cordons},
 };
-use quorate_plan::cluster::worker_loads;
+use quorate_plan::internal::WorkerLoads;
 use quorate_proto::{
     ConvertError,
     convert::{needs::unit_names, record::record},
@@ -32,22 +32,25 @@ impl List for v1::ListWorkersRequest {
     }
 
     fn read(&self, state: &State, header: Header, pager: &mut Pager) -> Outcome<Self> {
-        let loads = match self.without_loads {
-            true => BTreeMap::new(),
-            false => worker_loads(state).map_err(|error| Status::internal(error.to_string()))?,
-        };
+        let mut loads = (!self.without_loads).then(|| WorkerLoads::of(state));
+        let mut failure = None;
         let mut sessions = HashMap::new();
         let workers = pager.records(state, &self.range()?, |key, found| {
             let (name, session) = (key.id::<Worker>()?, found.value.session());
             let counts = session.map(|id| sessions.entry(id).or_insert_with(|| owned(state, id)));
+            let load = loads.as_mut().map_or(Ok(None), |loads| loads.get(&name));
+            let load_ppm = load.map_err(|error| failure = Some(error)).ok()?.unwrap_or(0);
             Some(v1::WorkerSummary {
                 worker: Some(record(key, found)),
                 partitions: counts.and_then(|it| it.get(&name).copied()).unwrap_or(0),
-                load_ppm: loads.get(&name).copied().unwrap_or(0),
+                load_ppm,
                 units: units_of_worker(state, &name).map(unit_names).unwrap_or_default(),
             })
         });
-        Ok(v1::ListWorkersResponse { header, workers })
+        match failure {
+            Some(error) => Err(Status::internal(error.to_string())),
+            None => Ok(v1::ListWorkersResponse { header, workers }),
+        }
     }
 }
 

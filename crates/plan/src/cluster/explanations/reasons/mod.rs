@@ -32,7 +32,7 @@ use crate::cluster::{
     balancing::join::Joiners,
     holds::{Cause, Held, Holds},
     moves::operations::Operation,
-    view::ClusterView,
+    view::{ClusterView, selection::Selection},
 };
 
 /// Why a partition is where it is, or has no owner.
@@ -98,10 +98,25 @@ impl<'a> Reasons<'a> {
     /// Takes the [`operations`](crate::internal::operations) of the state. Only partitions with an owner need them.
     #[must_use]
     pub fn of(state: &'a State, now_ms: u64, operations: Vec<Operation>) -> Self {
+        Self::under(state, Holds::of(state, now_ms), now_ms, operations)
+    }
+
+    /// Like `of`, for the partitions of a part of the cluster.
+    #[must_use]
+    pub fn within(
+        state: &'a State,
+        selection: &Selection,
+        now_ms: u64,
+        operations: Vec<Operation>,
+    ) -> Self {
+        Self::under(state, Holds::within(state, selection, now_ms), now_ms, operations)
+    }
+
+    fn under(state: &'a State, holds: Holds, now_ms: u64, operations: Vec<Operation>) -> Self {
         let now_ms = now_ms.max(state.time_ms());
         let operations = operations.into_iter();
         let operations = operations.map(|one| (one.partition.clone(), one)).collect();
-        Self { state, now_ms, holds: Holds::of(state, now_ms), operations, unowned: None }
+        Self { state, now_ms, holds, operations, unowned: None }
     }
 
     /// Returns the reason of any partition. `None` if it does not exist.

@@ -320,7 +320,7 @@ impl<'a> Subject<'a> {
 
     fn view_without(&self, state: &State, lifted: &Lifted) -> ClusterView {
         let mut view = self.inquiry.view.clone();
-        view.tie(state, &Holds::of(state, self.now_ms));
+        view.tie(state, &Holds::within(state, &view.selection, self.now_ms));
 
         for (number, spec) in (0..).zip(&mut view.partitions) {
             let is_cooling = self.cooling.contains(&number);

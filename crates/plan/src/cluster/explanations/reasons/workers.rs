@@ -2,7 +2,7 @@
 //!
 //! Each rule narrows the workers that the previous one has left, and the first that leaves none is the reason.
 
-use std::{cmp::Reverse, collections::BTreeMap};
+use std::{cell::OnceCell, cmp::Reverse, collections::BTreeMap};
 
 use quorate_core::{
     Key, Name, Network, Partition, PartitionId, RecordValue as _, State, Worker, WorkerState,
@@ -11,7 +11,7 @@ use quorate_core::{
         needs::limit_on,
         policy::{ownership_options, serves},
         room::{Lack, Room},
-        shard_set::{SHARDS, ShardSet, former::in_shards, set_of},
+        shard_set::{SHARDS, ShardSet, former::in_shards, is_dedicated, set_of},
     },
     registry::component::{Declarers, components, lacked_component, names_components},
 };
@@ -27,7 +27,7 @@ pub(super) struct Workers<'a> {
     /// By set or network, once none of its workers had room for some partition.
     own: BTreeMap<Name, Vec<Named<'a>>>,
     room: Room<'a>,
-    declarers: Declarers<'a>,
+    declarers: OnceCell<Declarers<'a>>,
 }
 
 /// Returns whether a worker belongs to the set or network of a partition, whether or not it can take the partition.
@@ -51,7 +51,7 @@ pub(crate) fn is_own(
 
 impl<'a> Workers<'a> {
     pub(super) fn of(state: &'a State) -> Self {
-        Self { state, own: BTreeMap::new(), room: Room::of(state), declarers: Declarers::of(state) }
+        Self { state, own: BTreeMap::new(), room: Room::of(state), declarers: OnceCell::new() }
     }
 
     /// Returns `None` if a worker has room for the partition.
@@ -89,7 +89,12 @@ impl<'a> Workers<'a> {
         let find = || {
             let mut workers: Vec<Named<'a>> = match state.get(&Key::set(name)) {
                 Some(_) => state.live_workers_of(name).chain(state.down_workers_of(name)).collect(),
-                None => state.live_workers().chain(state.down_workers()).collect(),
+                None => {
+                    let own = state.live_workers_of(name).filter(|(_, it)| is_dedicated(it));
+                    let own_down = state.down_workers_of(name).filter(|(_, it)| is_dedicated(it));
+                    let live = state.shared_workers().chain(own);
+                    live.chain(state.down_shared_workers()).chain(own_down).collect()
+                }
             };
             workers.retain(|(_, worker)| is_own(state, id, partition, worker));
             workers
@@ -143,8 +148,9 @@ impl<'a> Workers<'a> {
             if names_components(&worker.labels) {
                 return lacked_component(&worker.labels, &network.spec, &partition.processes);
             }
+            let declarers = self.declarers.get_or_init(|| Declarers::of(state));
             components(&network.spec, &partition.processes)
-                .find(|component| self.declarers.declare(component, name))
+                .find(|component| declarers.declare(component, name))
         };
         let example = lacks(first);
         workers.retain(|(_, worker)| lacks(worker).is_none());

@@ -94,8 +94,12 @@ fn partition(index: &str, words: &[&str]) -> PartitionSpec {
             ("rests", _) => partition.rests = true,
             ("leaves", _) => partition.leaving = Some(name(words.next().unwrap())),
             ("seen", _) => partition.observed_ppm = Some(words.next().unwrap().parse().unwrap()),
-            ("to", _) => partition.wish.target = Some(name(words.next().unwrap())),
-            ("avoids", _) => partition.wish.avoid = Some(name(words.next().unwrap())),
+            ("to", _) => {
+                partition.wish.get_or_insert_default().target = Some(name(words.next().unwrap()))
+            }
+            ("avoids", _) => {
+                partition.wish.get_or_insert_default().avoid = Some(name(words.next().unwrap()))
+            }
             (_, Some((key, value))) => partition.demand.set(name(key), value.parse().unwrap()),
             (other, None) => panic!("{other}"),
         }
