@@ -1,4 +1,4 @@
-"""Loads and measurements of a running cluster, shared by `grown` and `summary`."""
+"""Loads and measurements of a running cluster, shared by the benchmarks."""
 
 import contextlib
 import os
@@ -35,9 +35,12 @@ def background(command: list[str]) -> Iterator[subprocess.Popen[str]]:
             process.kill()
 
 
+def process_memory_bytes(pid: int, field: str = "VmRSS") -> int:
+    return int(pathlib.Path(f"/proc/{pid}/status").read_text().partition(f"{field}:")[2].split()[0]) * 1024
+
+
 def memory_mb(cluster: Cluster, field: str = "VmRSS") -> list[float]:
-    texts = [pathlib.Path(f"/proc/{process.pid}/status").read_text() for process in cluster.processes[:3]]
-    return [int(text.partition(f"{field}:")[2].split()[0]) * 1024 / 1e6 for text in texts]
+    return [process_memory_bytes(process.pid, field) / 1e6 for process in cluster.processes[:3]]
 
 
 def reset_peak_memory(cluster: Cluster) -> None:
@@ -63,9 +66,13 @@ def total(cluster: Quorate, metric: str) -> float:
     return sum(cluster.metrics(number)[metric] for number in THREE)
 
 
+def process_cpu_seconds(pid: int) -> float:
+    stat = pathlib.Path(f"/proc/{pid}/stat").read_text().split()
+    return (int(stat[13]) + int(stat[14])) / os.sysconf("SC_CLK_TCK")
+
+
 def cpu_seconds(cluster: Cluster) -> float:
-    stats = [pathlib.Path(f"/proc/{process.pid}/stat").read_text().split() for process in cluster.processes[:3]]
-    return sum(int(stat[13]) + int(stat[14]) for stat in stats) / os.sysconf("SC_CLK_TCK")
+    return sum(process_cpu_seconds(process.pid) for process in cluster.processes[:3])
 
 
 def settle(cluster: Cluster, seconds: float = 1.2) -> None:
