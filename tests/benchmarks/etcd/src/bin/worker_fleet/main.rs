@@ -37,6 +37,9 @@ enum Role {
     Leader {
         #[arg(long)]
         endpoint: String,
+        /// How long to wait after a worker has joined, before shards move for balance
+        #[arg(long, default_value_t = 0)]
+        join_delay_ms: u64,
     },
 }
 
@@ -85,7 +88,9 @@ impl Options {
 fn main() -> Result<()> {
     let runtime = Runtime::new()?;
     match Role::parse() {
-        Role::Leader { endpoint } => runtime.block_on(recipe::lead(&endpoint)),
+        Role::Leader { endpoint, join_delay_ms } => {
+            runtime.block_on(recipe::lead(&endpoint, Duration::from_millis(join_delay_ms)))
+        }
         Role::Fleet(options) => {
             let mut fleet = Fleet::new(options)?;
             for line in stdin().lines() {

@@ -17,7 +17,7 @@ use quorate_etcd_api::{
     },
     mvccpb::{Event, KeyValue, event::EventType},
 };
-use tokio::task::JoinSet;
+use tokio::{task::JoinSet, time::sleep};
 use tonic::Code;
 
 use super::{
@@ -30,12 +30,13 @@ use super::{
 const TTL: Duration = Duration::from_secs(10);
 const TRANSACTIONS_IN_FLIGHT_MAX: usize = 16;
 
-pub(crate) async fn lead(endpoint: &str) -> Result<()> {
+/// Leads until that fails. After a worker has joined, it takes no shard from a living worker for `join_delay`.
+pub(crate) async fn lead(endpoint: &str, join_delay: Duration) -> Result<()> {
     let etcd = Etcd::connect(endpoint)?;
     let lease = etcd.grant(TTL).await?;
     tokio::select! {
         failure = etcd.keep_alive(lease, TTL, drop) => failure,
-        failure = async { assign(&etcd, campaign(&etcd, lease).await?).await } => failure,
+        failure = async { assign(&etcd, campaign(&etcd, lease).await?, join_delay).await } => failure,
     }
 }
 
@@ -63,7 +64,7 @@ fn elected_at(revision: i64) -> Compare {
     }
 }
 
-async fn assign(etcd: &Etcd, election: i64) -> Result<()> {
+async fn assign(etcd: &Etcd, election: i64, join_delay: Duration) -> Result<()> {
     let mut assignments = Assignments::default();
     let snapshot = etcd.list(ALL).await?;
     // In reverse order, the fleet comes before its assignments.
@@ -79,19 +80,25 @@ async fn assign(etcd: &Etcd, election: i64) -> Result<()> {
 
     let mut is_outdated = true;
     loop {
+        let delay_left = assignments.joined_at.map(|at| join_delay.saturating_sub(at.elapsed()));
         tokio::select! {
             biased;
             events = fleet.next() => apply(&mut assignments, &events?)?,
             events = releases.next() => apply(&mut assignments, &events?)?,
             () = std::future::ready(()), if is_outdated => {
-                let refused = write(etcd, election, &assignments.decide()).await?;
-                // The event that the worker has left is on its way, and starts the next round.
-                for decision in &refused {
-                    assignments.undo(decision);
+                let mut decisions = assignments.grant();
+                if delay_left.is_none_or(|left| left.is_zero()) {
+                    assignments.joined_at = None;
+                    decisions.extend(assignments.reclaim());
+                }
+                // After a refusal, the event that a worker has left is on its way, and starts the next round.
+                for refused in write(etcd, election, &decisions).await? {
+                    assignments.undo(&refused);
                 }
                 is_outdated = false;
                 continue;
             }
+            () = sleep(delay_left.unwrap_or_default()), if delay_left.is_some() => {}
         }
         is_outdated = true;
     }

@@ -4,6 +4,7 @@ use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
+    time::Instant,
 };
 
 /// Invariant: each shard is either free, or in one set of one member.
@@ -12,6 +13,8 @@ pub(super) struct Assignments {
     count: u32,
     free: BTreeSet<u32>,
     members: BTreeMap<Arc<str>, Member>,
+    /// When a worker last joined, until the leader has reclaimed shards for it.
+    pub(super) joined_at: Option<Instant>,
 }
 
 #[derive(Default)]
@@ -44,6 +47,7 @@ impl Assignments {
 
     pub(super) fn join(&mut self, worker: &str, lease: i64) {
         self.members.insert(worker.into(), Member { lease, ..Member::default() });
+        self.joined_at = Some(Instant::now());
     }
 
     /// Frees the shards of a worker whose lease has ended.
@@ -72,30 +76,29 @@ impl Assignments {
         }
     }
 
-    /// Brings each worker as close to its share as the free shards allow, and asks for what it has beyond its share.
-    pub(super) fn decide(&mut self) -> Vec<Decision> {
-        // The fullest workers get the shares that are rounded up, which saves moves.
-        let mut members: Vec<_> = self.members.iter_mut().collect();
-        members.sort_by_key(|(_, member)| Reverse(member.serving.len()));
-        let workers = members.len();
-        let count = self.count as usize;
-
+    /// Grants the free shards to the workers that lack their share, the emptiest first.
+    pub(super) fn grant(&mut self) -> Vec<Decision> {
         let mut decisions = Vec::new();
-        for (rank, (worker, member)) in members.into_iter().enumerate() {
-            let share = count / workers + usize::from(rank < count % workers);
-            let lease = member.lease;
-            let decision = |shard, order| Decision { worker: worker.clone(), lease, shard, order };
-            while member.serving.len() > share
-                && let Some(shard) = member.serving.pop_last()
-            {
-                member.releasing.insert(shard);
-                decisions.push(decision(shard, Order::Release));
-            }
+        for (worker, member, share) in shares(&mut self.members, self.count).rev() {
             while member.serving.len() < share
                 && let Some(shard) = self.free.pop_first()
             {
                 member.serving.insert(shard);
-                decisions.push(decision(shard, Order::Serve));
+                decisions.push(member.decision(worker, shard, Order::Serve));
+            }
+        }
+        decisions
+    }
+
+    /// Asks each worker for what it has beyond its share.
+    pub(super) fn reclaim(&mut self) -> Vec<Decision> {
+        let mut decisions = Vec::new();
+        for (worker, member, share) in shares(&mut self.members, self.count) {
+            while member.serving.len() > share
+                && let Some(shard) = member.serving.pop_last()
+            {
+                member.releasing.insert(shard);
+                decisions.push(member.decision(worker, shard, Order::Release));
             }
         }
         decisions
@@ -115,4 +118,24 @@ impl Assignments {
             }
         }
     }
+}
+
+impl Member {
+    fn decision(&self, worker: &Arc<str>, shard: u32, order: Order) -> Decision {
+        Decision { worker: worker.clone(), lease: self.lease, shard, order }
+    }
+}
+
+/// Returns each worker with its share of `count` shards, the fullest first. Those get the shares that are rounded up, which saves moves.
+fn shares(
+    members: &mut BTreeMap<Arc<str>, Member>,
+    count: u32,
+) -> impl DoubleEndedIterator<Item = (&Arc<str>, &mut Member, usize)> {
+    let count = count as usize;
+    let workers = members.len();
+    let mut members: Vec<_> = members.iter_mut().collect();
+    members.sort_by_key(|(_, member)| Reverse(member.serving.len()));
+    members.into_iter().enumerate().map(move |(rank, (worker, member))| {
+        (worker, member, count / workers + usize::from(rank < count % workers))
+    })
 }
