@@ -1,6 +1,6 @@
 //! The lists of workers, cordons and sessions.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 
 use quorate_core::{
     Key, KeyRange, Kind, Name, Need, Record, SessionId, State, Worker,
