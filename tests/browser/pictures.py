@@ -3,7 +3,7 @@
 
     pictures.py --binary target/debug/quorate [--scene SCENE]... DIR
 
-dataflow  a healthy, a slow and a stuck network; dataflow-healthy.png is docs/guides/views.png
+dataflow  a healthy, a slow and a stuck network; dataflow-healthy.png is docs/dataflow/views.png
 ingestion the service of docs/guides/ingestion.md: healthy, with a tenant that waits for a licence, and after a worker has died
 links     the links among 1,000 workers; links.png is docs/concepts/links.png
 8, 10000  that many shards: healthy, after a worker and the leader have died, and without a quorum, each also at phone

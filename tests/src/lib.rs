@@ -55,15 +55,30 @@ pub struct Keys;
 #[doc = include_str!("../../docs/guides/pools.md")]
 pub struct Pools;
 
-/// The example of docs/guides/shards.md.
+/// The examples of docs/guides/rust.md.
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/guides/shards.md")]
-pub struct Shards;
+#[doc = include_str!("../../docs/guides/rust.md")]
+pub struct RustWorker;
 
-/// The example of docs/guides/named-shards.md.
+/// The example of docs/guides/watches.md.
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/guides/named-shards.md")]
-pub struct NamedShards;
+#[doc = include_str!("../../docs/guides/watches.md")]
+pub struct Watches;
+
+/// The example of docs/guides/standbys.md.
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/guides/standbys.md")]
+pub struct Standbys;
+
+/// The examples of docs/reference/libraries.md.
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/reference/libraries.md")]
+pub struct LibraryReference;
+
+/// The example of docs/reference/pools.md.
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/reference/pools.md")]
+pub struct PoolReference;
 
 /// The program of docs/start/embed.md.
 #[cfg(doctest)]

@@ -24,7 +24,8 @@ from quorate.testing import binary
 PATIENCE_S = 180
 # tests/last-manual sets the variable, to run the examples of the last release.
 MANUAL = pathlib.Path(os.environ.get("QUORATE_MANUAL", pathlib.Path(__file__).parents[3]))
-PAGES = [MANUAL / f"docs/guides/{name}.md" for name in ("keys", "python")]
+# The manual of the last release has the examples of dataflow in its guide to Python.
+PAGES = [page for name in ("guides/keys", "guides/python", "dataflow/python") if (page := MANUAL / f"docs/{name}.md").exists()]
 MODULES = ["builtin_components", "client", "components", "grants", "network", "sessions", "sharding", "singletons"]
 MODULES += ["sync.client", "sync.sessions", "sync.sharding", "sync.singletons"]
 
@@ -94,7 +95,7 @@ def type_the_page(folder, variables, rename=str):
 
 def test_the_page_is_typed_word_for_word(quorate_cluster, client, tmp_path):
     options = type_the_page(tmp_path, {"QUORATE_ENDPOINTS": ",".join(quorate_cluster.endpoints)})
-    # Its last file is a test.
+    # One of its files is a test.
     assert subprocess.run([sys.executable, "-m", "pytest", "-q"], timeout=PATIENCE_S, **options).returncode == 0
 
 

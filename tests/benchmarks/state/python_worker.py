@@ -1,4 +1,4 @@
-"""The word count of docs/guides/python.md, with a source that reads the file `input`."""
+"""The word count of docs/dataflow/python.md, with a source that reads the file `input`."""
 
 from collections.abc import Iterator
 

@@ -83,7 +83,7 @@ fn the_three_views_are_queried_as_typed() -> Result<()> {
     if quorate_skip::missing_programs(&["grpcurl", "jq", "node"]) {
         return Ok(());
     }
-    story::follow("docs/guides/views.md", "With grpcurl")
+    story::follow("docs/dataflow/views.md", "With grpcurl")
 }
 
 #[test]
@@ -125,7 +125,7 @@ mod as_a_tenant {
         if quorate_skip::missing_programs(&["grpcurl", "jq", "node"]) {
             return Ok(());
         }
-        story::follow_as_tenant("docs/guides/views.md", "With grpcurl")
+        story::follow_as_tenant("docs/dataflow/views.md", "With grpcurl")
     }
 
     #[test]

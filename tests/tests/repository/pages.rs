@@ -95,14 +95,37 @@ fn the_guide_shows_a_unit_test_that_is_run() -> Result<()> {
 }
 
 #[test]
-fn the_index_names_every_page() -> Result<()> {
-    let index = fs::read_to_string(root().join("docs/README.md"))?;
-    let named = links(&index);
+fn the_index_of_its_book_names_every_page() -> Result<()> {
     for page in all()?.iter().filter_map(|page| page.strip_prefix("docs").ok()) {
         let page = page.to_str().context("a name of a page is text")?;
-        assert!(page == "README.md" || named.contains(&page), "docs/README.md lacks {page}");
+        let (index, link) = match page.split_once('/') {
+            Some((book @ ("dataflow" | "internals"), name)) if name != "README.md" => {
+                (format!("docs/{book}/README.md"), name)
+            }
+            _ => ("docs/README.md".to_owned(), page),
+        };
+        let text = fs::read_to_string(root().join(&index))?;
+        assert!(page == "README.md" || links(&text).contains(&link), "{index} lacks {link}");
+
         let page = page.trim_end_matches("README.md");
         assert_eq!(page, page.to_lowercase(), "names of pages are in lower case");
+    }
+    Ok(())
+}
+
+/// Dataflow is a book of its own, so that users of the store, sets and pools need not learn its terms.
+#[test]
+fn the_manual_mentions_dataflow_only_to_link_to_its_book() -> Result<()> {
+    let parts = ["docs/start", "docs/concepts", "docs/guides", "docs/operations"];
+    for page in all()? {
+        if !parts.iter().any(|part| page.starts_with(part)) {
+            continue;
+        }
+        let text = fs::read_to_string(root().join(&page))?.to_lowercase();
+        for paragraph in text.split("\n\n") {
+            let is_link = paragraph.contains("](../dataflow/");
+            assert!(is_link || !paragraph.contains("dataflow"), "{}: {paragraph}", page.display());
+        }
     }
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! Draws the requests of the differential test from a seed.
 //!
-//! It avoids the differences that docs/guides/etcd.md lists: no request has two faults that etcd checks in another order, no
+//! It avoids the differences that docs/reference/etcd.md lists: no request has two faults that etcd checks in another order, no
 //! valid transaction could put a key twice or put and delete it, nothing compacts revision 0, and a limit comes with
 //! an explicit order unless the sort is by key.
 
