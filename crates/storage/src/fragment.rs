@@ -20,6 +20,9 @@ const _: () = assert!(PIECE_BYTES <= VALUE_BYTES_MAX);
 /// Size of the length prefix in the first piece.
 pub(crate) const LENGTH_BYTES: usize = 4;
 
+/// The largest value that needs only one piece.
+pub(crate) const FIRST_PIECE_BYTES: usize = PIECE_BYTES - LENGTH_BYTES;
+
 /// The largest value.
 const BYTES_MAX: usize = PIECE_BYTES * u16::MAX as usize - LENGTH_BYTES;
 
@@ -31,7 +34,7 @@ pub(crate) fn split(key: &[u8], value: &[u8]) -> io::Result<Vec<(Vec<u8>, Bytes)
     let Some(length) = u32::try_from(value.len()).ok().filter(|_| value.len() <= BYTES_MAX) else {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, "the value is too large to store"));
     };
-    let (first, rest) = value.split_at(value.len().min(PIECE_BYTES - LENGTH_BYTES));
+    let (first, rest) = value.split_at(value.len().min(FIRST_PIECE_BYTES));
     let mut pieces = vec![(piece_key(key, 0), [&length.to_le_bytes(), first].concat().into())];
     for (piece, number) in rest.chunks(PIECE_BYTES).zip(1..=u16::MAX) {
         pieces.push((piece_key(key, number), Bytes::copy_from_slice(piece)));

@@ -96,12 +96,10 @@ impl BlockBuilder {
         self.count == 0
     }
 
-    /// Fills in the count and the checksum, and returns the block, which must not be empty.
+    /// Returns the block, which must not be empty.
     pub(crate) fn finish(mut self) -> Block {
         debug_assert!(self.count > 0);
-        self.bytes[21..25].copy_from_slice(&self.count.to_le_bytes());
-        let sum = crc32fast::hash(&self.bytes[5..]);
-        self.bytes[1..5].copy_from_slice(&sum.to_le_bytes());
+        complete_header(&mut self.bytes, self.count);
         Block {
             first: self.first,
             last: self.first + u64::from(self.count) - 1,
@@ -110,6 +108,24 @@ impl BlockBuilder {
             bytes: self.bytes.freeze(),
         }
     }
+}
+
+/// Returns one block with the entries of two encoded blocks. `next` must directly follow `block`.
+pub(crate) fn join(block: &[u8], next: &[u8]) -> Bytes {
+    let first = |block: &[u8]| (&block[5..]).get_u64_le();
+    let count = |block: &[u8]| (&block[21..]).get_u32_le();
+    debug_assert_eq!(first(block) + u64::from(count(block)), first(next));
+
+    let mut joined = [block, &next[HEADER_BYTES..]].concat();
+    complete_header(&mut joined, count(block) + count(next));
+    joined.into()
+}
+
+/// Fills in the count and the checksum.
+fn complete_header(block: &mut [u8], count: u32) {
+    block[21..25].copy_from_slice(&count.to_le_bytes());
+    let sum = crc32fast::hash(&block[5..]);
+    block[1..5].copy_from_slice(&sum.to_le_bytes());
 }
 
 /// A decoded block.

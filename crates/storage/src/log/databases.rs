@@ -12,7 +12,7 @@ use std::{collections::BTreeMap, io, ops::Range, sync::Arc};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::block_key;
+use super::{block, block_key};
 use crate::{
     disk::{Database, Directory, Space, log_first, log_name},
     fragment,
@@ -72,6 +72,20 @@ impl Databases {
     pub(super) fn push(&self, first: u64, block: Bytes) {
         let new = || Open { first, database: None, pending: Vec::new() };
         self.open.lock().get_or_insert_with(new).pending.push((first, block));
+    }
+
+    /// Like [`Databases::push`], but joins the block to the previous one if both fit in one value of sled, whose cost
+    /// hardly depends on its size. Returns the first index of the block that holds the entries.
+    pub(super) fn push_or_join(&self, first: u64, block: Bytes) -> u64 {
+        if let Some(open) = &mut *self.open.lock()
+            && let Some((previous_first, previous)) = open.pending.last_mut()
+            && previous.len() + block.len() <= fragment::FIRST_PIECE_BYTES
+        {
+            *previous = block::join(previous, &block);
+            return *previous_first;
+        }
+        self.push(first, block);
+        first
     }
 
     /// Writes the pending blocks to sled, if enough have accumulated.

@@ -8,6 +8,8 @@
 //!        3. write the same blocks to the open database, once enough have accumulated
 //! ```
 //!
+//! The database joins consecutive small blocks, so its blocks can be fewer than the journal's.
+//!
 //! If a batch does not fit in the journal, the journal is rotated instead:
 //! the database is sealed, then the record is written to its slot. Truncations and purges also
 //! rotate it, so that they are recorded before anything is removed.
@@ -238,10 +240,10 @@ impl Flusher {
     fn write_open(&mut self) {
         let Some(open) = self.open.take().filter(|open| !open.is_empty()) else { return };
         let block = open.finish();
-        self.shared.databases.push(block.first, block.bytes.clone());
+        let first = self.shared.databases.push_or_join(block.first, block.bytes.clone());
 
         let info = BlockInfo { last: block.last, chain_before: self.chain };
-        self.change_view(|view| view.blocks.insert(block.first, info));
+        self.change_view(|view| view.blocks.entry(first).or_insert(info).last = block.last);
         self.chain = block.chain;
         self.unjournaled_blocks.push(block.bytes);
     }

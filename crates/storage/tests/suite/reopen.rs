@@ -117,6 +117,37 @@ fn truncation_and_purge_cut_anywhere() {
     }
 }
 
+/// The journal has a block for each fsync, and the database joins them. Either must give the same log.
+#[tokio::test]
+async fn entries_that_were_synced_one_by_one_share_blocks_and_survive_a_cut() {
+    for is_crash in [false, true] {
+        let disk = MemoryDisk::new();
+        let open = || Store::open_with(Arc::new(disk.clone()), small(), Executor::Tasks).unwrap();
+        let mut store = open();
+        for index in 8..60 {
+            store.append(1, index..index + 1).await;
+        }
+        let blocks = store.storage.metrics().log_blocks.load(std::sync::atomic::Ordering::Relaxed);
+        assert!(blocks <= 3, "{blocks} blocks");
+        store.expect(&entries(&[(1, 8..60)])).await;
+
+        store.log.truncate_after(Some(id(1, 19))).await.unwrap();
+        for index in 20..30 {
+            store.append(2, index..index + 1).await;
+        }
+        let all = entries(&[(1, 8..20), (2, 20..30)]);
+        store.expect(&all).await;
+
+        if is_crash {
+            disk.crash(0);
+        } else {
+            store.storage.close().await;
+        }
+        drop(store);
+        open().expect(&all).await;
+    }
+}
+
 /// Entries that are no longer in memory are read from disk, in payloads of bounded size.
 #[tokio::test(flavor = "multi_thread")]
 async fn old_entries_are_read_from_disk_in_bounded_payloads() {
