@@ -3,6 +3,7 @@
 
 mod disks;
 mod elections;
+mod group_commit;
 mod replication;
 
 use std::time::Duration;

@@ -9,8 +9,8 @@
 //! A window bounds the cost in flight, so the log never holds a long backlog: commands wait here, where
 //! another class or flow can overtake them. A full window holds up no other lane, and no lane starves.
 //!
-//! No command waits for a batch to fill. Batches grow by themselves while the consensus thread is busy or a window is full, and
-//! the journal syncs all entries that arrive during an fsync with the next one. Does no IO.
+//! No command waits for a batch to fill. Batches grow while the coordinator's threads are busy (`proposer`) or a window is full,
+//! and the journal syncs all entries that arrive during an fsync with the next one. Does no IO.
 
 use crate::overload::{
     FairQueue, Flow,
@@ -95,6 +95,11 @@ impl<T> Lanes<T> {
     /// The number of commands that wait in one lane.
     pub(super) fn waiting_in(&self, class: Class) -> usize {
         self.lanes[class as usize].queue.len()
+    }
+
+    /// Whether light commands gather before they leave, which they do while a batch of theirs is in flight.
+    pub(super) fn is_gathering(&self) -> bool {
+        self.lanes[Class::Light as usize].in_flight.iter().any(|route| route.batches > 0)
     }
 
     /// The number of commands that wait.

@@ -22,8 +22,8 @@
 //! Any coordinator accepts a command and queues it in one of three bounded lanes: control, light or
 //! heavy (`lanes`). A follower forwards batches to the leader, which never forwards them again. The
 //! leader turns each batch into one log entry (`proposer`). This is group commit: an entry costs
-//! every member an fsync, so each lane has at most 16 entries in flight, and commands that arrive
-//! in the meantime share the next one.
+//! every member an fsync, so commands that a busy coordinator receives together share one. Each
+//! lane has at most 16 entries in flight.
 //!
 //! The caller gets its outcome once the entry is durable on a quorum and applied on the leader.
 //! Every later leader is elected by a quorum that overlaps that one, so it has the entry. A failed

@@ -6,6 +6,11 @@
 //!                                      +--> following: the link to the leader (`forward`)
 //! ```
 //!
+//! While a batch of light commands is in flight, the next one *gathers* for one turn of two event loops: the caller's
+//! runtime runs its other ready tasks before it wakes the dispatcher, and the consensus thread does the same before the
+//! dispatcher takes the batch. A busy thread has long turns, so batches grow when the CPU is the limit. An idle thread
+//! ends its turn at once, so no command waits for a disk, a link or a timer.
+//!
 //! Invariants: this coordinator proposes a command at most once. Every accepted command gets a
 //! response, and `NotApplied` is reported only for one that never reached a log. A forwarded
 //! command is not forwarded again. A command that needs a higher feature level than the cluster's
@@ -161,7 +166,7 @@ impl Proposer {
         }
 
         let mut shed = Vec::new();
-        let (before, waiting) = {
+        let (before, is_gathering, waiting) = {
             let mut lanes = self.queue.lanes.lock();
             let lanes = lanes.as_mut().ok_or(Unanswered::Stopped { fate: Fate::NotApplied })?;
             let before = lanes.waiting_in(weight.class);
@@ -170,11 +175,16 @@ impl Proposer {
                 shed.extend(lanes.push(flow, weight, Pending { command, origin, flow, answer }));
                 waiting
             };
-            (before, commands.map(push))
+            let waiting = commands.map(push);
+            (before, lanes.is_gathering(), waiting)
         };
         // The dispatcher already knows of a lane that was not empty.
         if before == 0 {
-            self.queue.changed.notify_one();
+            if is_gathering && weight.class == Class::Light {
+                self.queue.notify_after_turn();
+            } else {
+                self.queue.changed.notify_one();
+            }
         }
 
         let limit = if before >= self.limit { self.limit } else { 0 };
@@ -228,6 +238,10 @@ impl Dispatcher {
         loop {
             while self.queue.waiting() == 0 {
                 self.queue.changed.notified().await;
+            }
+
+            if self.queue.is_gathering() {
+                tokio::task::yield_now().await;
             }
 
             let leads = self.raft.is_leader();

@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
+use quorate_platform::task;
 use quorate_storage::EncodedRequest;
 use tokio::sync::{Notify, oneshot};
 
@@ -78,6 +79,22 @@ impl Drop for Permit {
 impl Queue {
     pub(super) fn waiting(&self) -> usize {
         self.lanes.lock().as_ref().map_or(0, Lanes::waiting)
+    }
+
+    /// See [`Lanes::is_gathering`].
+    pub(super) fn is_gathering(&self) -> bool {
+        self.lanes.lock().as_ref().is_some_and(Lanes::is_gathering)
+    }
+
+    /// Notifies the dispatcher once the caller's runtime has run its other ready tasks and polled its sockets.
+    ///
+    /// Requires a batch in flight in the lane. Its permit notifies too, so a blocked runtime cannot stall the lane.
+    pub(super) fn notify_after_turn(self: &Arc<Self>) {
+        let queue = self.clone();
+        task::spawn(async move {
+            tokio::task::yield_now().await;
+            queue.changed.notify_one();
+        });
     }
 
     /// Takes the next batch, if one is ready.
