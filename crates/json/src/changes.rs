@@ -6,7 +6,7 @@ use serde::{Serialize, Serializer, ser::SerializeMap};
 
 use crate::{
     bytes_field::{self, BytesField},
-    values::record_value,
+    values::RecordValue,
 };
 
 /// One message of a change stream, borrowing its data.
@@ -155,7 +155,7 @@ pub(crate) fn serialize_value<M: SerializeMap>(
 ) -> Result<(), M::Error> {
     match record.map(|record| &record.value) {
         Some(Record::Entry(entry)) => field.serialize(map, &entry.value),
-        Some(other) => map.serialize_entry(field.name(), &record_value(key, other)),
+        Some(other) => map.serialize_entry(field.name(), &RecordValue(key, other)),
         None => map.serialize_entry(field.name(), &()),
     }
 }

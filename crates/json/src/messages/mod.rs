@@ -9,13 +9,15 @@ mod list;
 mod query;
 mod request;
 mod response;
+mod rows;
 mod scalar;
 mod shape;
+mod wire;
 
 use std::collections::BTreeMap;
 
 use prost_reflect::{
-    DescriptorPool, DynamicMessage, FieldDescriptor, MethodDescriptor, ServiceDescriptor,
+    DescriptorPool, FieldDescriptor, MethodDescriptor, ServiceDescriptor,
     prost_types::method_options::IdempotencyLevel,
 };
 use quorate_proto::{ConvertError, DESCRIPTORS, internal::CLIENT_SERVICES};
@@ -154,15 +156,12 @@ impl Method {
             return event::parts(encoded);
         }
         let output = self.0.output();
-        let json = match &self.1 {
-            Some(field) => list::page_response(field, &output, encoded)?,
-            None if list::field_for(&self.0.input()).is_some() => {
-                list::itemwise(&output, encoded, None)?
-            }
-            None => text(&response::message(
-                &DynamicMessage::decode(output, encoded).map_err(list::malformed)?,
-            )?),
-        };
+        let mut json = Vec::new();
+        match &self.1 {
+            Some(field) => list::page_response(&mut json, field, &output, encoded)?,
+            None => response::message(&mut json, &output, encoded)?,
+        }
+        let json = String::from_utf8(json).expect("JSON is text");
         Ok(vec![Part { json, resume: None }])
     }
 }
@@ -170,6 +169,11 @@ impl Method {
 /// Serializes a value to JSON, which cannot fail because all map keys are strings.
 fn text(found: &impl Serialize) -> String {
     serde_json::to_string(found).expect("names are texts")
+}
+
+/// Like [`text`], but appends to `json`.
+fn write<T: Serialize + ?Sized>(json: &mut Vec<u8>, found: &T) {
+    serde_json::to_writer(json, found).expect("names are texts");
 }
 
 #[cfg(test)]

@@ -1,160 +1,276 @@
-//! Converts response messages to JSON.
+//! Converts encoded response messages to JSON text.
 //!
 //! A response's header is flattened into its other fields, like `revision` with `--output json`.
-//! Unset fields are null, and a oneof shows only the variant that is set.
+//! Unset fields are null, and a oneof shows only the variant that is set. An object's fields are sorted by name.
+//!
+//! Invariant: the text is written straight from the encoding. A decoded message or a tree of JSON values would take many
+//! times the memory of the text, and most of the time of a large list.
 
 use std::collections::BTreeMap;
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
-use prost_reflect::{
-    DynamicMessage, EnumDescriptor, FieldDescriptor, Kind, MapKey, ReflectMessage as _,
-    Value as Field,
-};
-use quorate_core::{Key, Name, PoolPolicy, Record, Versioned};
-use quorate_proto::{
-    ConvertError,
-    convert::{
-        connection::read_with_status,
-        name,
-        needs::read_units,
-        record::{keyed_record, keyed_revisions, resources},
-    },
-    v1,
-};
+use prost::encoding::WireType;
+use prost_reflect::{EnumDescriptor, FieldDescriptor, Kind, MessageDescriptor};
+use quorate_proto::{ConvertError, v1};
 use serde_json::{Map, Value, json};
 
 use super::{
     event::resume_token,
+    rows,
     shape::{Shape, enum_prefix, is_hex},
+    wire::{Encoded, Fields, malformed},
+    write,
 };
-use crate::{
-    bytes_field::BASE64_SUFFIX,
-    changes::Shown,
-    values::{ConnectionRow, PoolRow, PoolUse, TenantUse, WorkerRow, record_value, view},
-};
+use crate::{bytes_field::BASE64_SUFFIX, values::view};
 
-type Object = Map<String, Value>;
+/// The field of a page that is not one of its list's.
+const PAGE_TOKEN: &str = "next_page_token";
 
-/// Converts a message to JSON.
-pub(super) fn message(message: &DynamicMessage) -> Result<Value, ConvertError> {
-    let descriptor = message.descriptor();
-    match Shape::of(&descriptor) {
-        Shape::Id => {
-            let id: v1::SessionId = typed(message)?;
-            return Ok(format!("{}.{}", id.restore, id.revision).into());
+/// A field of a JSON object, before it is written.
+enum Member<'a> {
+    /// A field, and the message that it is a part of.
+    Field(FieldDescriptor, &'a Fields<'a>),
+    Null(FieldDescriptor),
+    PageToken(&'a str),
+}
+
+impl Member<'_> {
+    fn name(&self) -> &str {
+        match self {
+            Self::Field(field, _) | Self::Null(field) => field.name(),
+            Self::PageToken(_) => PAGE_TOKEN,
         }
-        Shape::Amounts => return field(message, "amounts"),
-        Shape::Names => return field(message, "names"),
-        Shape::AmountsOrNames => return amounts_or_names(message),
-        Shape::Document => {
-            let document = serde_json::from_str(&typed::<v1::NetworkOptions>(message)?.json);
-            return document.map_err(|error| ConvertError::new("", error.to_string()));
-        }
-        Shape::Resume => return Ok(resume_token(&typed(message)?).into()),
-        Shape::Fields | Shape::Key | Shape::Selector => {}
-    }
-    match descriptor.name() {
-        "Record" => listed(typed(message)?),
-        "WorkerSummary" => worker(typed(message)?),
-        "PoolSummary" => pool(typed(message)?),
-        "Route" => Ok(view::route(&typed::<v1::Route>(message)?.try_into()?)),
-        "Grant" => Ok(view::grant(&typed::<v1::Grant>(message)?.try_into()?)),
-        "Path" => Ok(view::path(&typed::<v1::Path>(message)?.try_into()?)),
-        "OwnedShard" => owned_shard(message),
-        _ => fields(message),
     }
 }
 
-fn amounts_or_names(message: &DynamicMessage) -> Result<Value, ConvertError> {
-    let resources: v1::WorkerResources = typed(message)?;
+/// Appends a message as JSON.
+pub(super) fn message(
+    json: &mut Vec<u8>,
+    descriptor: &MessageDescriptor,
+    encoded: &[u8],
+) -> Result<(), ConvertError> {
+    match Shape::of(descriptor) {
+        Shape::Id => {
+            let id: v1::SessionId = typed(encoded)?;
+            write(json, &format_args!("{}.{}", id.restore, id.revision));
+        }
+        Shape::Amounts | Shape::Names => {
+            let only = descriptor.fields().next().ok_or_else(|| malformed("there is no field"))?;
+            field(json, &only, &Fields::of(encoded)?)?;
+        }
+        Shape::AmountsOrNames => write(json, &amounts_or_names(typed(encoded)?)),
+        Shape::Document => {
+            let document = serde_json::from_str(&typed::<v1::NetworkOptions>(encoded)?.json);
+            write::<Value>(json, &document.map_err(malformed)?);
+        }
+        Shape::Resume => write(json, &resume_token(&typed(encoded)?)),
+        Shape::Fields | Shape::Key | Shape::Selector => match descriptor.name() {
+            "Record" => rows::listed(json, typed(encoded)?)?,
+            "WorkerSummary" => write(json, &rows::worker(typed(encoded)?)?),
+            "PoolSummary" => write(json, &rows::pool(typed(encoded)?)?),
+            "Route" => write(json, &view::route(&typed::<v1::Route>(encoded)?.try_into()?)),
+            "Grant" => write(json, &view::grant(&typed::<v1::Grant>(encoded)?.try_into()?)),
+            "Path" => write(json, &view::path(&typed::<v1::Path>(encoded)?.try_into()?)),
+            _ => object(json, descriptor, encoded, None)?,
+        },
+    }
+    Ok(())
+}
+
+fn amounts_or_names(resources: v1::WorkerResources) -> Map<String, Value> {
     let amounts = resources.amounts.into_iter().map(|(name, amount)| (name, json!(amount)));
     let units = resources.units.into_iter().map(|(name, units)| (name, json!(units.names)));
-    Ok(amounts.chain(units).collect::<Object>().into())
+    amounts.chain(units).collect()
 }
 
-/// A shard has either a name or a number, and 0 would look like a number.
-fn owned_shard(message: &DynamicMessage) -> Result<Value, ConvertError> {
-    let mut shard = fields(message)?;
-    let unset: &[&str] = if shard["name"] == "" { &["name"] } else { &["shard", "shard_count"] };
-    for name in unset {
-        shard[*name] = Value::Null;
-    }
-    Ok(shard)
-}
+/// Appends a message as an object of its fields. A page of a list also has the token of the next page.
+pub(super) fn object(
+    json: &mut Vec<u8>,
+    descriptor: &MessageDescriptor,
+    encoded: &[u8],
+    next_page_token: Option<&str>,
+) -> Result<(), ConvertError> {
+    let fields = Fields::of(encoded)?;
+    let header = header(descriptor, &fields)?;
+    let nulls = if descriptor.name() == "OwnedShard" { unused(descriptor, &fields) } else { &[] };
 
-fn field(message: &DynamicMessage, name: &str) -> Result<Value, ConvertError> {
-    match message.descriptor().get_field_by_name(name) {
-        Some(field) => value(&field, &message.get_field(&field)),
-        None => Err(ConvertError::new(name, "there is no such field")),
-    }
-}
-
-fn fields(message: &DynamicMessage) -> Result<Value, ConvertError> {
-    let mut object = Object::new();
-    let descriptor = message.descriptor();
-    let is_of_store = descriptor.parent_file().name() == "quorate/v1/store.proto";
+    let mut members = Vec::with_capacity(descriptor.fields().len());
     for field in descriptor.fields() {
-        let (name, is_set) = (field.name(), message.has_field(&field));
-        let choice = field.containing_oneof();
-        if !is_set && choice.is_some_and(|choice| !choice.is_synthetic()) {
+        let is_unset = field.supports_presence() && fields.get(field.number()).is_none();
+        if is_unset && field.containing_oneof().is_some_and(|choice| !choice.is_synthetic()) {
             continue;
         }
-        let found = message.get_field(&field);
-        match (field.kind(), &*found) {
-            _ if !is_set && field.supports_presence() => {
-                drop(object.insert(name.to_owned(), Value::Null))
+        match &header {
+            _ if is_unset || nulls.contains(&field.name()) => members.push(Member::Null(field)),
+            Some((kind, header)) if field.name() == "header" => {
+                members.extend(kind.fields().map(|field| Member::Field(field, header)));
             }
-            (Kind::Bytes, Field::Bytes(bytes)) => drop(insert_bytes(&mut object, name, bytes)),
-            (_, Field::Message(header)) if name == "header" => match fields(header)? {
-                Value::Object(header) => object.extend(header),
-                other => drop(object.insert(name.to_owned(), other)),
-            },
-            (Kind::Message(kind), records) if is_of_store && kind.name() == "Record" => {
-                object.insert(name.to_owned(), stored(records)?);
-            }
-            (_, found) => {
-                let found = value(&field, found).map_err(|error| error.within(name))?;
-                object.insert(name.to_owned(), found);
-            }
+            _ => members.push(Member::Field(field, &fields)),
         }
     }
-    Ok(object.into())
+    members.extend(next_page_token.map(Member::PageToken));
+    members.sort_unstable_by(|a, b| a.name().cmp(b.name()));
+
+    joined(json, *b"{}", &members, member)
 }
 
-fn value(field: &FieldDescriptor, found: &Field) -> Result<Value, ConvertError> {
+/// Returns the fields of a response's header, if it has one.
+fn header<'a>(
+    descriptor: &MessageDescriptor,
+    fields: &Fields<'a>,
+) -> Result<Option<(MessageDescriptor, Fields<'a>)>, ConvertError> {
+    if let Some(field) = descriptor.get_field_by_name("header")
+        && let Kind::Message(kind) = field.kind()
+        && let Some(header) = fields.get(field.number())
+    {
+        return Ok(Some((kind, Fields::of(header.bytes())?)));
+    }
+    Ok(None)
+}
+
+/// Returns the fields that an `OwnedShard` does not use. It has either a name or a number, and 0 would look like a number.
+fn unused(shard: &MessageDescriptor, fields: &Fields<'_>) -> &'static [&'static str] {
+    let name = shard.get_field_by_name("name").map(|name| fields.value(name.number()).bytes());
+    if name.is_none_or(<[u8]>::is_empty) { &["name"] } else { &["shard", "shard_count"] }
+}
+
+fn member(json: &mut Vec<u8>, member: &Member<'_>) -> Result<(), ConvertError> {
+    // The name of a field needs no escapes.
+    json.push(b'"');
+    json.extend_from_slice(member.name().as_bytes());
+    if let Member::Field(field, fields) = member
+        && field.kind() == Kind::Bytes
+        && !field.is_list()
+        && let value = fields.value(field.number())
+        && value.text().is_err()
+    {
+        for part in [BASE64_SUFFIX, "\":\"", &BASE64_STANDARD.encode(value.bytes()), "\""] {
+            json.extend_from_slice(part.as_bytes());
+        }
+        return Ok(());
+    }
+
+    json.extend_from_slice(b"\":");
+    match member {
+        Member::Field(descriptor, fields) => {
+            field(json, descriptor, fields).map_err(|error| error.within(descriptor.name()))?;
+        }
+        Member::Null(_) => write(json, &()),
+        Member::PageToken(token) => write(json, token),
+    }
+    Ok(())
+}
+
+/// Appends the value of one of a message's fields.
+fn field(
+    json: &mut Vec<u8>,
+    field: &FieldDescriptor,
+    fields: &Fields<'_>,
+) -> Result<(), ConvertError> {
     let kind = field.kind();
-    Ok(match found {
-        Field::List(all) => {
-            all.iter().map(|one| single(field.name(), &kind, one)).collect::<Result<_, _>>()?
+    let values = fields.all(field.number());
+    match &kind {
+        Kind::Message(entry) if field.is_map() => map(json, entry, values),
+        _ if field.is_packed() => {
+            let numbers = unpacked(&kind, values)?;
+            joined(json, *b"[]", numbers, |json, number| single(json, field, &kind, number))
         }
-        Field::Map(all) => {
-            let Kind::Message(entry) = kind else { return Ok(Value::Null) };
-            let kind = entry.map_entry_value_field().kind();
-            let one = |(key, one): (&MapKey, &Field)| {
-                Ok((map_key(key), single(field.name(), &kind, one)?))
-            };
-            all.iter().map(one).collect::<Result<Object, ConvertError>>()?.into()
+        _ if field.is_list() => {
+            joined(json, *b"[]", values, |json, value| single(json, field, &kind, value))
         }
-        found => single(field.name(), &kind, found)?,
+        _ => single(json, field, &kind, fields.value(field.number())),
+    }
+}
+
+fn map<'a>(
+    json: &mut Vec<u8>,
+    entry: &MessageDescriptor,
+    entries: impl Iterator<Item = Encoded<'a>>,
+) -> Result<(), ConvertError> {
+    let key_field = entry.map_entry_key_field();
+    let value_field = entry.map_entry_value_field();
+    let mut sorted = BTreeMap::new();
+    for entry in entries {
+        let entry = Fields::of(entry.bytes())?;
+        let key = entry.value(key_field.number());
+        let key = match key_field.kind() {
+            Kind::String => key.text()?.to_owned(),
+            kind => number(&kind, key.number()).to_string(),
+        };
+        sorted.insert(key, entry.value(value_field.number()));
+    }
+
+    joined(json, *b"{}", sorted, |json, (key, value)| {
+        write(json, &key);
+        json.push(b':');
+        single(json, &value_field, &value_field.kind(), value)
     })
 }
 
-fn single(name: &str, kind: &Kind, found: &Field) -> Result<Value, ConvertError> {
-    Ok(match (found, kind) {
-        (Field::U64(number), _) if is_hex(name) => format!("{number:016x}").into(),
-        (Field::Bool(yes), _) => (*yes).into(),
-        (Field::I32(number), _) => (*number).into(),
-        (Field::I64(number), _) => (*number).into(),
-        (Field::U32(number), _) => (*number).into(),
-        (Field::U64(number), _) => (*number).into(),
-        (Field::F32(number), _) => (*number).into(),
-        (Field::F64(number), _) => (*number).into(),
-        (Field::String(text), _) => text.as_str().into(),
-        (Field::Bytes(bytes), _) => String::from_utf8_lossy(bytes).into(),
-        (Field::EnumNumber(number), Kind::Enum(descriptor)) => enum_value(descriptor, *number),
-        (Field::Message(inner), _) => message(inner)?,
-        (Field::EnumNumber(_) | Field::List(_) | Field::Map(_), _) => Value::Null,
-    })
+/// Returns the numbers of a packed list.
+fn unpacked<'a>(
+    kind: &Kind,
+    parts: impl Iterator<Item = Encoded<'a>>,
+) -> Result<Vec<Encoded<'a>>, ConvertError> {
+    let wire_type = match kind {
+        Kind::Double | Kind::Fixed64 | Kind::Sfixed64 => WireType::SixtyFourBit,
+        Kind::Float | Kind::Fixed32 | Kind::Sfixed32 => WireType::ThirtyTwoBit,
+        _ => WireType::Varint,
+    };
+    let mut numbers = Vec::new();
+    for part in parts {
+        let Encoded::Bytes(mut rest) = part else {
+            numbers.push(part);
+            continue;
+        };
+        while !rest.is_empty() {
+            numbers.push(Encoded::read(wire_type, &mut rest)?);
+        }
+    }
+    Ok(numbers)
+}
+
+/// Appends one value of a field.
+fn single(
+    json: &mut Vec<u8>,
+    field: &FieldDescriptor,
+    kind: &Kind,
+    value: Encoded<'_>,
+) -> Result<(), ConvertError> {
+    match kind {
+        Kind::Message(inner) if inner.name() == "Record" && is_of_store(field) => {
+            rows::stored(json, typed(value.bytes())?)?;
+        }
+        Kind::Message(inner) => message(json, inner, value.bytes())?,
+        Kind::String => write(json, value.text()?),
+        Kind::Bytes => write(json, &String::from_utf8_lossy(value.bytes())),
+        Kind::Uint64 | Kind::Fixed64 if is_hex(field.name()) => {
+            write(json, &format_args!("{:016x}", value.number()));
+        }
+        _ => write(json, &number(kind, value.number())),
+    }
+    Ok(())
+}
+
+/// Returns whether a field belongs to `StoreService`, whose records can be of any kind.
+fn is_of_store(field: &FieldDescriptor) -> bool {
+    field.parent_file().name() == "quorate/v1/store.proto"
+}
+
+#[expect(clippy::cast_possible_truncation, reason = "a field of 32 bits has no more")]
+fn number(kind: &Kind, bits: u64) -> Value {
+    match kind {
+        Kind::Bool => (bits != 0).into(),
+        Kind::Int32 | Kind::Sfixed32 => (bits as i32).into(),
+        Kind::Int64 | Kind::Sfixed64 => bits.cast_signed().into(),
+        Kind::Sint32 | Kind::Sint64 => {
+            ((bits >> 1).cast_signed() ^ -(bits & 1).cast_signed()).into()
+        }
+        Kind::Float => f32::from_bits(bits as u32).into(),
+        Kind::Double => f64::from_bits(bits).into(),
+        Kind::Enum(descriptor) => enum_value(descriptor, bits as i32),
+        _ => bits.into(),
+    }
 }
 
 /// Converts an enum value, such as `EVENT_TYPE_SNAPSHOT_END` to `snapshot_end`. An unspecified
@@ -166,144 +282,24 @@ fn enum_value(descriptor: &EnumDescriptor, number: i32) -> Value {
     if word == "unspecified" { Value::Null } else { word.into() }
 }
 
-fn map_key(key: &MapKey) -> String {
-    match key {
-        MapKey::Bool(key) => key.to_string(),
-        MapKey::I32(key) => key.to_string(),
-        MapKey::I64(key) => key.to_string(),
-        MapKey::U32(key) => key.to_string(),
-        MapKey::U64(key) => key.to_string(),
-        MapKey::String(key) => key.clone(),
-    }
-}
-
-fn insert_bytes(object: &mut Object, name: &str, bytes: &[u8]) -> Option<Value> {
-    match std::str::from_utf8(bytes) {
-        Ok(text) => object.insert(name.to_owned(), text.into()),
-        Err(_) => {
-            object.insert(name.to_owned() + BASE64_SUFFIX, BASE64_STANDARD.encode(bytes).into())
+/// Appends items between two brackets, with commas between them.
+fn joined<T>(
+    json: &mut Vec<u8>,
+    [open, close]: [u8; 2],
+    items: impl IntoIterator<Item = T>,
+    mut write_item: impl FnMut(&mut Vec<u8>, T) -> Result<(), ConvertError>,
+) -> Result<(), ConvertError> {
+    json.push(open);
+    for (position, item) in items.into_iter().enumerate() {
+        if position > 0 {
+            json.push(b',');
         }
+        write_item(json, item)?;
     }
+    json.push(close);
+    Ok(())
 }
 
-/// Converts store records of any kind, with key, value and revisions.
-fn stored(found: &Field) -> Result<Value, ConvertError> {
-    match found {
-        Field::List(all) => all.iter().map(stored).collect(),
-        Field::Message(record) => stored_record(typed(record)?),
-        _ => Ok(Value::Null),
-    }
-}
-
-fn stored_record(record: v1::Record) -> Result<Value, ConvertError> {
-    let session = record.session.map(|id| format!("{}.{}", id.restore, id.revision));
-    let (mut object, (key, revisions)) = match record.value {
-        // Only keys were requested.
-        None => (Object::new(), keyed_revisions(record)?),
-        Some(_) => {
-            let (key, record) = keyed_record(record)?;
-            let shown = json!(Shown::record(&key, &record));
-            let Value::Object(mut object) = shown else { return Ok(shown) };
-            for name in ["op", "previous", "created"] {
-                object.remove(name);
-            }
-            let Versioned { created, modified, version, .. } = *record;
-            (object, (key, Versioned { created, modified, version, value: () }))
-        }
-    };
-    object.insert("kind".to_owned(), key.kind.as_str().into());
-    insert_bytes(&mut object, "key", &key.bytes);
-    if let Some(session) = session {
-        object.insert("session".to_owned(), session.into());
-    }
-    Ok(with_revisions(object, &revisions).into())
-}
-
-/// Converts a record in a list of a single kind, with its own fields at the top level.
-fn listed(record: v1::Record) -> Result<Value, ConvertError> {
-    if record.value.is_none() {
-        return stored_record(record);
-    }
-    let state = match &record.value {
-        Some(v1::record::Value::Connection(connection)) => connection.state,
-        _ => 0,
-    };
-    let ((key, record), status) = read_with_status(record)?;
-    let fields = match (&record.value, key.as_connection()) {
-        (Record::Connection(connection), Some(id)) if state != 0 => {
-            json!(ConnectionRow::with(&id, connection, status.as_ref()))
-        }
-        (value, _) => record_value(&key, value),
-    };
-    Ok(merged(fields, &key, &record))
-}
-
-/// Adds a record's revisions to its fields. A value that is not an object is wrapped together with
-/// its key.
-fn merged<T>(fields: Value, key: &Key, record: &Versioned<T>) -> Value {
-    let object = match fields {
-        Value::Object(object) => object,
-        other => [("key".to_owned(), key.text().into()), ("value".to_owned(), other)]
-            .into_iter()
-            .collect(),
-    };
-    with_revisions(object, record).into()
-}
-
-fn with_revisions<T>(mut object: Object, record: &Versioned<T>) -> Object {
-    for (name, number) in [
-        ("created", record.created.get()),
-        ("modified", record.modified.get()),
-        ("version", record.version),
-    ] {
-        object.insert(name.to_owned(), number.into());
-    }
-    object
-}
-
-fn worker(summary: v1::WorkerSummary) -> Result<Value, ConvertError> {
-    let (key, record) = keyed_record(summary.worker.unwrap_or_default())?;
-    let name = name(&key.text(), "worker")?;
-    let fields = match &record.value {
-        Record::Worker(worker) => {
-            let row = WorkerRow::new(&name, worker, summary.load_ppm, summary.partitions);
-            json!(WorkerRow { units: read_units(summary.units, "units")?, ..row })
-        }
-        other => record_value(&key, other),
-    };
-    Ok(merged(fields, &key, &record))
-}
-
-fn pool(summary: v1::PoolSummary) -> Result<Value, ConvertError> {
-    let (key, record) = keyed_record(summary.pool.unwrap_or_default())?;
-    let pool_name = name(&key.text(), "pool")?;
-    let Record::Pool(pool) = &record.value else { return Ok(record_value(&key, &record.value)) };
-    let tenant = |(text, tenant): (String, v1::TenantUse)| {
-        let granted = resources(tenant.granted, "tenants")?;
-        Ok((name(&text, "tenants")?, TenantUse { granted, allocations: tenant.allocations }))
-    };
-    let in_use = PoolUse {
-        granted: resources(summary.granted, "granted")?,
-        grants: summary.grants,
-        waiting: summary.waiting,
-        tenants: summary
-            .tenants
-            .into_iter()
-            .map(tenant)
-            .collect::<Result<BTreeMap<Name, _>, ConvertError>>()?,
-    };
-    let mut fields = json!(PoolRow::new(&pool_name, pool, &in_use));
-    let PoolPolicy { grace_ms, starving_after_ms, idle_timeout_ms } = pool.policy;
-    for (name, number) in [
-        ("grace_ms", grace_ms),
-        ("starving_after_ms", starving_after_ms),
-        ("idle_timeout_ms", idle_timeout_ms),
-    ] {
-        fields[name] = number.into();
-    }
-    Ok(merged(fields, &key, &record))
-}
-
-fn typed<T: prost::Message + Default>(message: &DynamicMessage) -> Result<T, ConvertError> {
-    message.transcode_to().map_err(|error| ConvertError::new("", error.to_string()))
+fn typed<T: prost::Message + Default>(encoded: &[u8]) -> Result<T, ConvertError> {
+    T::decode(encoded).map_err(malformed)
 }

@@ -2,7 +2,9 @@
 
 use proptest::prelude::*;
 use prost::Message as _;
-use prost_reflect::{FieldDescriptor, Kind, MapKey, MessageDescriptor, Value as Field};
+use prost_reflect::{
+    DynamicMessage, FieldDescriptor, Kind, MapKey, MessageDescriptor, Value as Field,
+};
 use quorate_core::{Entry, Key, Record, Revision, Versioned};
 use quorate_proto::{convert::record::record, v1};
 use serde_json::json;
@@ -243,7 +245,10 @@ proptest! {
         for (path, method) in Methods::default().iter() {
             let message = any_message(&method.0.input(), &mut draw, 4);
             let message = DynamicMessage::decode(method.0.input(), message.encode_to_vec().as_slice()).unwrap();
-            let json = response::message(&message).unwrap();
+            let mut text = Vec::new();
+            response::message(&mut text, &method.0.input(), &message.encode_to_vec()).unwrap();
+            let json: Value = serde_json::from_slice(&text).unwrap();
+            prop_assert_eq!(json.to_string().into_bytes(), text, "fields are sorted by name");
             let again = request::from_value(&method.0.input(), &json);
             let again = again.map(|it| DynamicMessage::decode(method.0.input(), it.as_slice()).unwrap());
             prop_assert_eq!(again.map(|it| it.encode_to_vec()), Ok(message.encode_to_vec()), "{}: {}", path, json);

@@ -5,17 +5,19 @@ mod alert;
 mod connection;
 mod link;
 mod network;
-mod partition;
+pub(crate) mod partition;
 mod pool;
 mod replicas;
 pub(crate) mod view;
 mod worker;
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, fmt::Display};
 
 use quorate_core::{Key, Record, Resources, TypedRecord};
+use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
 
+use self::partition::PartitionValue;
 pub use self::{
     access::{AccountRow, RoleRow, TokenRow},
     alert::AlertRow,
@@ -23,8 +25,34 @@ pub use self::{
     network::{EdgeRow, ProcessRow, network_value},
     partition::PartitionRow,
     pool::{AllocationRow, PoolRow, PoolUse, TenantRow, TenantUse},
+    view::route as route_value,
     worker::WorkerRow,
 };
+
+/// Serializes a value as its text.
+struct AsText<T>(T);
+
+impl<T: Display> Serialize for AsText<T> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(&self.0)
+    }
+}
+
+/// Serializes like [`record_value`], but without a tree of values for the kinds that are most numerous.
+pub(crate) struct RecordValue<'a>(pub(crate) &'a Key, pub(crate) &'a Record);
+
+impl Serialize for RecordValue<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match TypedRecord::new(self.0, self.1) {
+            TypedRecord::Route(_, route) => view::route(route).serialize(serializer),
+            TypedRecord::Path(_, path) => view::path(path).serialize(serializer),
+            TypedRecord::Partition(Some(id), partition) => {
+                PartitionValue::new(&id, partition).serialize(serializer)
+            }
+            _ => record_value(self.0, self.1).serialize(serializer),
+        }
+    }
+}
 
 /// Converts the value of a record of any kind to JSON.
 #[must_use]
@@ -86,9 +114,9 @@ pub fn record_value(key: &Key, record: &Record) -> Value {
         }),
         TypedRecord::PoolUnits(_, pool) => json!({ "pool": text, "units": pool.units }),
         TypedRecord::Replicas(_, it) => replicas::value(&text, it),
-        TypedRecord::Route(_, it) => view::route(it),
+        TypedRecord::Route(_, it) => json!(view::route(it)),
         TypedRecord::Grant(_, it) => view::grant(it),
-        TypedRecord::Path(_, it) => view::path(it),
+        TypedRecord::Path(_, it) => json!(view::path(it)),
         TypedRecord::Link(id, link) => id.map_or(Value::Null, |id| link::value(&id, link)),
         TypedRecord::Member(_, member) => json!({
             "id": text,
@@ -118,7 +146,7 @@ pub fn record_value(key: &Key, record: &Record) -> Value {
         TypedRecord::Setting(_, value) => value.into(),
         TypedRecord::Network(_, network) => network_value(network),
         TypedRecord::Partition(id, partition) => {
-            id.map_or(Value::Null, |id| partition::value(&id, partition))
+            id.map_or(Value::Null, |id| json!(PartitionValue::new(&id, partition)))
         }
         TypedRecord::Connection(id, connection) => {
             id.map_or(Value::Null, |id| json!(ConnectionRow::new(&id, connection)))

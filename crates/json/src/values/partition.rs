@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use quorate_core::{Epoch, Partition, PartitionId, internal::shard_set::former};
+use quorate_core::{
+    Epoch, Partition, PartitionId, Revision, Versioned, internal::shard_set::former,
+};
 use serde::Serialize;
-use serde_json::{Value, json};
 
 use super::amounts;
 
@@ -63,11 +64,76 @@ impl PartitionRow {
     }
 }
 
-/// Converts a partition's record to JSON.
-pub(super) fn value(id: &PartitionId, partition: &Partition) -> Value {
-    let mut value = json!(PartitionRow::new(id, partition));
-    value["token"] = json!(partition.epoch.map(Epoch::token));
-    value
+/// A partition's record: the fields of its row and its fencing token, in the order of their names.
+#[derive(Serialize)]
+pub(crate) struct PartitionValue {
+    apart: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    created: Option<Revision>,
+    demand: BTreeMap<String, u64>,
+    epoch: Option<String>,
+    id: String,
+    load_ppm: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    modified: Option<Revision>,
+    network: String,
+    owner: Option<String>,
+    parallelism: BTreeMap<String, u32>,
+    processes: Vec<String>,
+    requires: BTreeMap<String, String>,
+    session: Option<String>,
+    state: &'static str,
+    target: Option<String>,
+    token: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    version: Option<u64>,
+}
+
+impl PartitionValue {
+    pub(crate) fn new(id: &PartitionId, partition: &Partition) -> Self {
+        // No `..`, so that a new field of the row cannot be forgotten here.
+        let PartitionRow {
+            id,
+            network,
+            processes,
+            demand,
+            load_ppm,
+            owner,
+            epoch,
+            state,
+            parallelism,
+            session,
+            target,
+            requires,
+            apart,
+        } = PartitionRow::new(id, partition);
+        let token = partition.epoch.map(Epoch::token);
+        Self {
+            apart,
+            created: None,
+            demand,
+            epoch,
+            id,
+            load_ppm,
+            modified: None,
+            network,
+            owner,
+            parallelism,
+            processes,
+            requires,
+            session,
+            state,
+            target,
+            token,
+            version: None,
+        }
+    }
+
+    /// Adds the revisions of the record, as in a list.
+    pub(crate) fn with_revisions<T>(self, record: &Versioned<T>) -> Self {
+        let Versioned { created, modified, version, .. } = *record;
+        Self { created: Some(created), modified: Some(modified), version: Some(version), ..self }
+    }
 }
 
 #[cfg(test)]

@@ -1,35 +1,86 @@
 //! The JSON form of the rows of views, which is the same in lists and in change streams.
+//!
+//! There can be a million routes or paths, so they are serialized without a tree of values. Their fields are declared in the
+//! order of their names, which is the order of a tree.
+
+use std::{borrow::Cow, collections::BTreeMap};
 
 use quorate_core::{
-    Epoch,
-    streams::view::{Grant, Path, Route},
+    Epoch, Name, PartitionId,
+    streams::view::{Endpoint, Grant, Path, PathId, Route},
 };
+use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::{pool::allocation_value, replicas::standby};
+use super::{AsText, pool::allocation_value, replicas::standby};
 
-pub(crate) fn route(route: &Route) -> Value {
-    json!({
-        "partition": route.partition.to_string(),
-        "served_by": route.served_by.to_string(),
-        "state": route.state.as_str(),
-        "owner": route.owner,
-        "epoch": route.epoch.map(|it| it.to_string()),
-        "token": route.epoch.map(Epoch::token),
-        "standbys": route.standbys.iter().map(standby).collect::<Vec<_>>(),
-        "moving_to": route.moving_to,
-        "error": unless_empty(&route.error),
-        "failed_on": route.failed_on,
-        "standby_error": unless_empty(&route.standby_error),
-        "loaded": route.is_loaded,
-        "splitting": route.is_splitting,
-        "shards": route.shards,
-        "shard_count": route.shard_count,
-        "initial_shard_count": route.initial_shard_count,
-        "named": route.is_named,
-        "name": route.is_named.then(|| route.partition.name()),
-        "units": route.units,
-    })
+#[derive(Serialize)]
+struct EndpointValue<'a> {
+    address: &'a str,
+    worker: &'a Name,
+}
+
+#[derive(Serialize)]
+struct RouteValue<'a> {
+    epoch: Option<AsText<Epoch>>,
+    error: Option<&'a str>,
+    failed_on: Option<&'a Name>,
+    initial_shard_count: u32,
+    loaded: bool,
+    moving_to: Option<&'a Name>,
+    name: Option<Cow<'a, str>>,
+    named: bool,
+    owner: Option<EndpointValue<'a>>,
+    partition: AsText<&'a PartitionId>,
+    served_by: AsText<&'a PartitionId>,
+    shard_count: u32,
+    shards: &'a [u32],
+    splitting: bool,
+    standby_error: Option<&'a str>,
+    standbys: Vec<Value>,
+    state: &'static str,
+    token: Option<i64>,
+    units: &'a BTreeMap<Name, Vec<String>>,
+}
+
+#[derive(Serialize)]
+struct PathValue<'a> {
+    attempts: u32,
+    connection: AsText<&'a PathId>,
+    error: Option<&'a str>,
+    receiver: Option<EndpointValue<'a>>,
+    receiver_epoch: Option<AsText<Epoch>>,
+    retry_at_ms: Option<u64>,
+    sender: Option<EndpointValue<'a>>,
+    sender_epoch: Option<AsText<Epoch>>,
+    since_ms: Option<u64>,
+    state: &'static str,
+}
+
+/// Returns the JSON form of a route.
+#[must_use]
+pub fn route(route: &Route) -> impl Serialize {
+    RouteValue {
+        epoch: route.epoch.map(AsText),
+        error: unless_empty(&route.error),
+        failed_on: route.failed_on.as_ref(),
+        initial_shard_count: route.initial_shard_count,
+        loaded: route.is_loaded,
+        moving_to: route.moving_to.as_ref(),
+        name: route.is_named.then(|| route.partition.name()),
+        named: route.is_named,
+        owner: route.owner.as_ref().map(endpoint),
+        partition: AsText(&route.partition),
+        served_by: AsText(&route.served_by),
+        shard_count: route.shard_count,
+        shards: &route.shards,
+        splitting: route.is_splitting,
+        standby_error: unless_empty(&route.standby_error),
+        standbys: route.standbys.iter().map(standby).collect(),
+        state: route.state.as_str(),
+        token: route.epoch.map(Epoch::token),
+        units: &route.units,
+    }
 }
 
 /// Extends the allocation's own fields, with the names that `allocation list` has.
@@ -49,19 +100,23 @@ pub(crate) fn grant(grant: &Grant) -> Value {
     value
 }
 
-pub(crate) fn path(path: &Path) -> Value {
-    json!({
-        "connection": path.connection.to_string(),
-        "sender": path.sender,
-        "receiver": path.receiver,
-        "state": path.state.map_or("pending", |it| it.as_str()),
-        "since_ms": path.state.map(|_| path.since_ms),
-        "error": unless_empty(&path.error),
-        "attempts": path.attempts,
-        "retry_at_ms": Some(path.retry_at_ms).filter(|it| *it > 0),
-        "sender_epoch": path.sender_epoch.map(|it| it.to_string()),
-        "receiver_epoch": path.receiver_epoch.map(|it| it.to_string()),
-    })
+pub(crate) fn path(path: &Path) -> impl Serialize {
+    PathValue {
+        attempts: path.attempts,
+        connection: AsText(&path.connection),
+        error: unless_empty(&path.error),
+        receiver: path.receiver.as_ref().map(endpoint),
+        receiver_epoch: path.receiver_epoch.map(AsText),
+        retry_at_ms: Some(path.retry_at_ms).filter(|it| *it > 0),
+        sender: path.sender.as_ref().map(endpoint),
+        sender_epoch: path.sender_epoch.map(AsText),
+        since_ms: path.state.map(|_| path.since_ms),
+        state: path.state.map_or("pending", |it| it.as_str()),
+    }
+}
+
+fn endpoint(endpoint: &Endpoint) -> EndpointValue<'_> {
+    EndpointValue { address: &endpoint.address, worker: &endpoint.worker }
 }
 
 fn unless_empty(text: &str) -> Option<&str> {
