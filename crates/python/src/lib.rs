@@ -24,6 +24,7 @@ mod network;
 mod policies;
 mod pools;
 mod record;
+mod rows;
 mod runtime;
 mod session;
 mod shard_sets;

@@ -1,18 +1,16 @@
-//! Lists and live tables of the views. Rows cross to Python as JSON.
-
-use std::sync::Arc;
+//! Lists and live tables of the views.
 
 use futures::{FutureExt as _, future::BoxFuture};
 use parking_lot::Mutex;
-use pyo3::{exceptions::PyValueError, prelude::*};
+use pyo3::{IntoPyObjectExt as _, exceptions::PyValueError, prelude::*};
 use quorate::views::{Grant, LiveTable, Path, Route};
-use quorate_core::{Holder, Revision};
-use serde_json::{Value, json};
+use quorate_core::Revision;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
     error::CallError,
     face::CallAdapter,
+    rows::{self, Fields},
     runtime::InRuntime,
     text::{Text, name},
 };
@@ -50,11 +48,6 @@ macro_rules! with_table {
     };
 }
 
-/// A row, with the fields of its class in `quorate.views`.
-trait Row {
-    fn fields(&self) -> Value;
-}
-
 #[pymethods]
 impl Views {
     fn routes(
@@ -68,17 +61,17 @@ impl Views {
         if let Some(key) = key {
             call = call.of_key(key.0);
         }
-        self.face.run(py, async move { Ok(encode(&call.at_revision(Revision(at)).await?.value)) })
+        self.face.run(py, async move { Ok(rows::all(call.at_revision(Revision(at)).await?.value)) })
     }
 
     fn grants(&self, py: Python<'_>, pool: Option<&str>, at: u64) -> PyResult<Py<PyAny>> {
         let call = self.client.checked()?.list_grants(pool.map(name).transpose()?.as_ref());
-        self.face.run(py, async move { Ok(encode(&call.at_revision(Revision(at)).await?.value)) })
+        self.face.run(py, async move { Ok(rows::all(call.at_revision(Revision(at)).await?.value)) })
     }
 
     fn paths(&self, py: Python<'_>, network: Option<&str>, at: u64) -> PyResult<Py<PyAny>> {
         let call = self.client.checked()?.list_paths(network.map(name).transpose()?.as_ref());
-        self.face.run(py, async move { Ok(encode(&call.at_revision(Revision(at)).await?.value)) })
+        self.face.run(py, async move { Ok(rows::all(call.at_revision(Revision(at)).await?.value)) })
     }
 
     fn follow_routes(&self, py: Python<'_>, network: Option<String>) -> PyResult<Py<PyAny>> {
@@ -122,17 +115,17 @@ impl Views {
 
 #[pymethods]
 impl Table {
-    fn get(&self, id: &str) -> PyResult<Option<String>> {
-        Ok(with_table!(self.handle()?, table => table.get(id).map(|it| it.fields().to_string())))
+    fn get(&self, py: Python<'_>, id: &str) -> PyResult<Py<PyAny>> {
+        with_table!(self.handle()?, table => table.get(id).map(Fields).into_py_any(py))
     }
 
-    fn of_key(&self, key: Text) -> PyResult<Option<String>> {
-        let Rows::Routes(table) = self.handle()? else { return Ok(None) };
-        Ok(table.of_key(key.0).map(|it| it.fields().to_string()))
+    fn of_key(&self, py: Python<'_>, key: Text) -> PyResult<Py<PyAny>> {
+        let Rows::Routes(table) = self.handle()? else { return Ok(py.None()) };
+        table.of_key(key.0).map(Fields).into_py_any(py)
     }
 
-    fn rows(&self) -> PyResult<String> {
-        Ok(with_table!(self.handle()?, table => encode(table.rows().iter().map(Arc::as_ref))))
+    fn rows(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
+        with_table!(self.handle()?, table => rows::all(table.rows()).into_py_any(py))
     }
 
     fn __len__(&self) -> PyResult<usize> {
@@ -187,70 +180,5 @@ impl Table {
 impl Rows {
     async fn changed(&mut self) -> Result<(), quorate::Error> {
         with_table!(self, table => table.changed().await)
-    }
-}
-
-fn encode<'a, R: Row + 'a>(rows: impl IntoIterator<Item = &'a R>) -> String {
-    rows.into_iter().map(Row::fields).collect::<Value>().to_string()
-}
-
-impl Row for Route {
-    fn fields(&self) -> Value {
-        let standbys = self
-            .standbys
-            .iter()
-            .map(|it| json!({ "worker": it.worker, "address": it.address, "ready": it.is_ready }));
-        json!({
-            "partition": self.partition.to_string(),
-            "served_by": self.served_by.to_string(),
-            "state": self.state.as_str(),
-            "owner": self.owner,
-            "epoch": self.epoch,
-            "units": self.units,
-            "standbys": standbys.collect::<Value>(),
-            "moving_to": self.moving_to,
-            "error": self.error,
-            "name": self.is_named.then(|| self.partition.name()),
-            "shards": self.shards,
-            "shard_count": self.shard_count,
-        })
-    }
-}
-
-impl Row for Grant {
-    fn fields(&self) -> Value {
-        let holder = match &self.allocation.holder {
-            Holder::Session(id) => id.to_string(),
-            Holder::Partition(id) => id.to_string(),
-        };
-        let job = self.status.job.clone().unwrap_or_default();
-        json!({
-            "id": self.id.to_string(),
-            "tenant": self.allocation.tenant,
-            "state": self.allocation.state.as_str(),
-            "amount": self.allocation.amount,
-            "units": self.status.units,
-            "epoch": self.allocation.grant().map(|it| it.epoch),
-            "holder": holder,
-            "holder_label": self.holder_label,
-            "holder_account": self.holder_account,
-            "holder_worker": self.holder_worker,
-            "user": job.user,
-            "host": job.host,
-            "program": job.program,
-        })
-    }
-}
-
-impl Row for Path {
-    fn fields(&self) -> Value {
-        json!({
-            "connection": self.connection.to_string(),
-            "sender": self.sender,
-            "receiver": self.receiver,
-            "state": self.state.map_or("pending", |it| it.as_str()),
-            "since_ms": self.state.map(|_| self.since_ms),
-            "error": self.error,
-        })
     }
 }

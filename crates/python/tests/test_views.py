@@ -1,12 +1,18 @@
 """The lists and live tables of routes, grants and paths."""
 
 import asyncio
+import dataclasses
 
 import pytest
 from test_watches import cancelling
 from test_worker import eventually
 
 import quorate
+
+
+def assert_complete(row):
+    """Rows are not built by their constructors, which would refuse missing and unknown fields."""
+    assert vars(row) == vars(dataclasses.replace(row))
 
 
 def test_a_table_routes_keys_like_the_list_and_the_router(client):
@@ -20,6 +26,8 @@ def test_a_table_routes_keys_like_the_list_and_the_router(client):
         served_at = routes.revision
         route = routes.of_key("größe")
         assert route.owner.address == "a:1"
+        assert len({id(it.owner) for it in routes.values()}) == 1
+        assert_complete(route)
         assert route.shards == [shards.router.shard_of("größe")]
         assert client.routes("viewed", key="größe") == [route]
 
@@ -35,6 +43,7 @@ def test_a_table_of_grants_has_units_and_survives_cancelled_waits(run):
             while [it.units for it in grants.values()] != [{"gpu": ["card7"]}]:
                 assert await cancelling(grants.changed)
             assert await client.grants("viewed") == list(grants.values())
+            assert_complete(*grants.values())
         while grants:
             await grants.changed()
 
@@ -54,4 +63,5 @@ def test_a_path_without_owners_is_pending(client, tmp_path):
     client.apply_network(file)
     [path] = client.paths("pair")
     assert (path.state, path.sender) == ("pending", None)
+    assert_complete(path)
     assert client.follow_paths("pair") == {path.connection: path}

@@ -1,11 +1,14 @@
 """The rows of the views: who serves a partition, who holds an allocation, and who is at the ends of a connection."""
 
 import dataclasses
-from typing import Any, Literal, Self
+import functools
+from typing import Any, Literal, Self, TypeVar
 
 from quorate._native import fencing_token
 
 __all__ = ["Endpoint", "Grant", "Path", "Route", "Standby"]
+
+_Row = TypeVar("_Row")
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -53,9 +56,9 @@ class Route:
     @classmethod
     def _read(cls, fields: dict[str, Any]) -> Self:
         fields["owner"] = _endpoint(fields["owner"])
-        fields["epoch"] = _epoch(fields["epoch"])
-        fields["standbys"] = [Standby(**it) for it in fields["standbys"]]
-        return cls(**fields)
+        if standbys := fields["standbys"]:
+            fields["standbys"] = [Standby(worker=worker, address=address, ready=ready) for worker, address, ready in standbys]
+        return _row(cls, fields)
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -83,8 +86,7 @@ class Grant:
 
     @classmethod
     def _read(cls, fields: dict[str, Any]) -> Self:
-        fields["epoch"] = _epoch(fields["epoch"])
-        return cls(**fields)
+        return _row(cls, fields)
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -105,12 +107,17 @@ class Path:
     def _read(cls, fields: dict[str, Any]) -> Self:
         for end in ("sender", "receiver"):
             fields[end] = _endpoint(fields[end])
-        return cls(**fields)
+        return _row(cls, fields)
 
 
-def _endpoint(fields: dict[str, str] | None) -> Endpoint | None:
-    return None if fields is None else Endpoint(**fields)
+def _row(kind: type[_Row], fields: dict[str, Any]) -> _Row:
+    """Makes `fields` the attributes of a new row. The constructor of a frozen class would set them one by one."""
+    row = object.__new__(kind)
+    object.__setattr__(row, "__dict__", fields)
+    return row
 
 
-def _epoch(fields: dict[str, int] | None) -> tuple[int, int] | None:
-    return None if fields is None else (fields["restore"], fields["revision"])
+@functools.lru_cache(maxsize=4_096)
+def _endpoint(fields: tuple[str, str] | None) -> Endpoint | None:
+    """The rows of one worker share its endpoint."""
+    return None if fields is None else Endpoint(worker=fields[0], address=fields[1])

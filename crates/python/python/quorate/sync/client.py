@@ -577,15 +577,15 @@ class Client:
 
     def routes(self, network: str | None = None, *, key: Text | None = None, at_revision: int = 0) -> list[views.Route]:
         """Who serves each partition of a network, or only `key` of a shard set: now, or at a revision in the history."""
-        return [views.Route._read(it) for it in json.loads(self.native.views().routes(network, key, at_revision))]
+        return [views.Route._read(it) for it in self.native.views().routes(network, key, at_revision)]
 
     def grants(self, pool: str | None = None, *, at_revision: int = 0) -> list[views.Grant]:
         """The allocations of a pool with their units and holders: now, or at a revision in the history."""
-        return [views.Grant._read(it) for it in json.loads(self.native.views().grants(pool, at_revision))]
+        return [views.Grant._read(it) for it in self.native.views().grants(pool, at_revision)]
 
     def paths(self, network: str | None = None, *, at_revision: int = 0) -> list[views.Path]:
         """The connections of a network or shard set with both ends: now, or at a revision in the history."""
-        return [views.Path._read(it) for it in json.loads(self.native.views().paths(network, at_revision))]
+        return [views.Path._read(it) for it in self.native.views().paths(network, at_revision)]
 
     def follow_routes(self, network: str | None = None) -> RouteTable:
         """A live table of the routes of a network, which need not exist yet, or of all that the caller may read."""

@@ -1,7 +1,6 @@
 # Made by make_sync.py from ../tables.py.
 """Views that stay current in memory."""
 
-import json
 from collections.abc import Callable, ItemsView, Iterator, Mapping, ValuesView
 from typing import Any, TypeVar
 
@@ -22,7 +21,7 @@ class LiveTable(Mapping[str, Row]):
         found = self._table.get(row_id)
         if found is None:
             raise KeyError(row_id)
-        return self._read(json.loads(found))
+        return self._read(found)
 
     def __iter__(self) -> Iterator[str]:
         return iter(self.copy())
@@ -32,7 +31,7 @@ class LiveTable(Mapping[str, Row]):
 
     def copy(self) -> dict[str, Row]:
         """All rows as of one revision."""
-        return {it[self._id_field]: self._read(it) for it in json.loads(self._table.rows())}
+        return {it[self._id_field]: self._read(it) for it in self._table.rows()}
 
     def items(self) -> ItemsView[str, Row]:
         return self.copy().items()
@@ -66,4 +65,4 @@ class RouteTable(LiveTable[views.Route]):
     def of_key(self, key: str | bytes) -> views.Route | None:
         """The route of a key, or of a name in a named set. None unless the table has the routes of exactly one shard set."""
         found = self._table.of_key(key)
-        return None if found is None else self._read(json.loads(found))
+        return None if found is None else self._read(found)
