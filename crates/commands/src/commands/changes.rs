@@ -90,7 +90,9 @@ impl Changes {
                 return Ok(());
             }
             show(event)?;
-            if Some(revision) == self.end {
+            // A message also says how far the coordinator has searched, which saves the wait for a progress event.
+            let searched = stream.token().map_or(revision, |token| token.revision);
+            if self.end.is_some_and(|end| searched >= end) {
                 return Ok(());
             }
             from = revision.next();
