@@ -7,10 +7,15 @@
 /// Escapes text that must stay on one line: line breaks and tabs are replaced too.
 pub(crate) fn line(text: &str) -> String {
     // Every log line passes here, and most need nothing.
-    if text.bytes().all(|it| matches!(it, b' '..=b'~')) {
+    if is_plain(text) {
         return text.to_owned();
     }
     text.chars().map(printable).collect()
+}
+
+/// Returns whether text has only printable ASCII characters, which need no escaping.
+pub(super) fn is_plain(text: &str) -> bool {
+    text.bytes().all(|it| matches!(it, b' '..=b'~'))
 }
 
 /// Escapes text, but keeps its line breaks and tabs.

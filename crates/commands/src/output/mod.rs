@@ -88,11 +88,12 @@ impl Output {
 
     /// Builds the table for `rows`. Unless `wide` is set, optional columns are dropped to fit.
     pub(crate) fn table<R: Row>(self, rows: &[R]) -> Table {
-        let has_remark = |row: &R| row.cells().last().is_some_and(|it| !it.is_empty());
+        let rows: Vec<_> = rows.iter().map(Row::cells).collect();
+        let has_remark = |cells: &Vec<String>| cells.last().is_some_and(|it| !it.is_empty());
         let is_hidden = R::ENDS_WITH_REMARK && !rows.iter().any(has_remark);
         let shown = R::COLUMNS.len() - usize::from(is_hidden);
         let mut table = Table::new(&R::COLUMNS[..shown]);
-        for mut cells in rows.iter().map(Row::cells) {
+        for mut cells in rows {
             cells.truncate(shown);
             table.push(cells);
         }

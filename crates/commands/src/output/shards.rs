@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use quorate_client::registry::shard_sets::{ChangedShards, ShardSetSummary};
-use quorate_core::{Key, Name, PartitionNeeds, Record, Revision, streams::view::Route};
-use quorate_json::values::record_value;
+use quorate_core::{Name, PartitionNeeds, Revision, streams::view::Route};
+use quorate_json::values::route_value;
 use serde::{Serialize, Serializer};
 use serde_json::json;
 
@@ -245,8 +245,6 @@ impl ShardRow {
 
 impl Serialize for ShardRow {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let key = Key::of::<Route>(&self.route.partition);
-        let mut row = record_value(&key, &Record::Route(self.route.clone().into()));
         let known = [
             ("needs", (!self.own.needs.is_empty()).then(|| json!(self.own.needs))),
             ("requires", (!self.own.requires.is_empty()).then(|| json!(self.own.requires))),
@@ -254,6 +252,11 @@ impl Serialize for ShardRow {
             ("load", self.load.map(|load| json!(load))),
             ("hold", self.hold.as_ref().map(|hold| json!(hold))),
         ];
+        if known.iter().all(|(_, value)| value.is_none()) {
+            return route_value(&self.route).serialize(serializer);
+        }
+
+        let mut row = json!(route_value(&self.route));
         for (field, value) in known {
             if let Some(value) = value {
                 row[field] = value;

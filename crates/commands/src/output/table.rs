@@ -18,6 +18,11 @@ const INDENT: usize = 4;
 /// The maximum width that a cell is padded to. A longer cell is not truncated, and shifts only its
 /// own row.
 const PADDED_MAX: usize = 256;
+/// Spaces for the widest padding.
+const PADDING: &str = match str::from_utf8(&[b' '; PADDED_MAX]) {
+    Ok(spaces) => spaces,
+    Err(_) => unreachable!(),
+};
 /// A longer id does not widen its column.
 const ALIGNED_ID_MAX: usize = 48;
 
@@ -38,7 +43,9 @@ impl Table {
     /// Adds a row with a cell for each column. Control characters are replaced.
     pub(crate) fn push(&mut self, row: Vec<String>) {
         debug_assert_eq!(row.len(), self.columns.len(), "a cell for each column");
-        self.rows.push(row.into_iter().map(|cell| escape::line(&cell)).collect());
+        let escaped =
+            |cell: String| if escape::is_plain(&cell) { cell } else { escape::line(&cell) };
+        self.rows.push(row.into_iter().map(escaped).collect());
     }
 
     /// Removes the width limit, so that nothing is wrapped.
@@ -73,9 +80,14 @@ impl Table {
     /// Returns the width of a column's longest word. Words are never broken, since part of a number
     /// would read as another number.
     fn longest_word(&self, index: usize) -> usize {
-        let words = self.rows.iter().flat_map(|row| row[index].split(' '));
-        let longest = words.map(|word| word.chars().count()).max().unwrap_or(0);
-        longest.max(self.columns[index].name().chars().count())
+        let mut longest = self.columns[index].name().chars().count();
+        for cell in self.rows.iter().map(|row| &row[index]) {
+            if cell.len() > longest {
+                let words = cell.split(' ').filter(|word| word.len() > longest);
+                longest = words.map(|word| word.chars().count()).fold(longest, usize::max);
+            }
+        }
+        longest
     }
 
     /// Returns the width that each column would have without a limit.
@@ -119,20 +131,18 @@ impl Table {
         }
     }
 
-    fn row(&self, f: &mut fmt::Formatter<'_>, widths: &[usize], cells: &[String]) -> fmt::Result {
-        let mut folded = Vec::new();
-        for ((cell, width), column) in cells.iter().zip(widths).zip(&self.columns) {
-            folded.push(match column {
-                Column::Id(_) => vec![cell.clone()],
-                _ => wrap(cell, *width),
+    /// Appends the lines of a row to `text`.
+    fn push_row(&self, text: &mut String, widths: &[usize], cells: &[String]) {
+        let mut rests: Vec<_> = cells.iter().map(|cell| Some(cell.as_str())).collect();
+        while rests.iter().any(Option::is_some) {
+            let parts = rests.iter_mut().zip(widths).zip(&self.columns);
+            let parts = parts.map(|((rest, width), column)| match column {
+                Column::Id(_) => rest.take().unwrap_or_default(),
+                _ => next_line(rest, *width).unwrap_or_default(),
             });
+            push_line(text, &self.columns, widths, parts);
+            text.push('\n');
         }
-        let height = folded.iter().map(Vec::len).max().unwrap_or(1);
-        for at in 0..height {
-            let lines = folded.iter().map(|lines| lines.get(at).map_or("", String::as_str));
-            writeln!(f, "{}", line(&self.columns, widths, lines))?;
-        }
-        Ok(())
     }
 }
 
@@ -148,32 +158,44 @@ pub(crate) fn line<'a>(
     widths: &[usize],
     cells: impl Iterator<Item = &'a str>,
 ) -> String {
-    let widths = widths.iter().map(|width| PADDED_MAX.min(*width));
-    let cells = columns.iter().zip(widths).zip(cells).map(|((column, width), cell)| match column {
-        Column::Left(_) | Column::Id(_) | Column::Text(_) | Column::Prose(_) => {
-            format!("{cell:<width$}")
-        }
-        Column::Right(_) => format!("{cell:>width$}"),
-    });
-    let line = cells.collect::<Vec<_>>().join(GAP);
-    line.trim_end().to_owned()
+    let mut text = String::new();
+    push_line(&mut text, columns, widths, cells);
+    text
 }
 
-/// Wraps text at spaces. A line is wider than `width` only if a single word is.
-fn wrap(text: &str, width: usize) -> Vec<String> {
-    let (mut lines, mut line) = (Vec::new(), String::new());
-    for word in text.split(' ') {
-        if !line.is_empty() {
-            if line.chars().count() + 1 + word.chars().count() > width {
-                lines.push(std::mem::take(&mut line));
-            } else {
-                line.push(' ');
+fn push_line<'a>(
+    text: &mut String,
+    columns: &[Column],
+    widths: &[usize],
+    cells: impl Iterator<Item = &'a str>,
+) {
+    let start = text.len();
+    for ((column, width), cell) in columns.iter().zip(widths).zip(cells) {
+        let padding = &PADDING[..PADDED_MAX.min(*width).saturating_sub(cell.chars().count())];
+        match column {
+            Column::Left(_) | Column::Id(_) | Column::Text(_) | Column::Prose(_) => {
+                text.extend([cell, padding, GAP]);
             }
+            Column::Right(_) => text.extend([padding, cell, GAP]),
         }
-        line.push_str(word);
     }
-    lines.push(line);
-    lines
+    text.truncate(start + text[start..].trim_end().len());
+}
+
+/// Splits off the next line of a text that is wrapped at spaces. It is wider than `width` only if a single word is.
+fn next_line<'a>(rest: &mut Option<&'a str>, width: usize) -> Option<&'a str> {
+    let text = rest.take()?.trim_start_matches(' ');
+    if text.len() <= width {
+        return Some(text);
+    }
+    let Some((beyond, _)) = text.char_indices().nth(width) else { return Some(text) };
+
+    let first_too_far = || Some(beyond + text[beyond..].find(' ')?);
+    let last_within =
+        if text[beyond..].starts_with(' ') { None } else { text[..beyond].rfind(' ') };
+    let Some(space) = last_within.or_else(first_too_far) else { return Some(text) };
+    *rest = Some(&text[space + 1..]);
+    Some(&text[..space])
 }
 
 impl Column {
@@ -199,12 +221,16 @@ impl fmt::Display for Table {
         let inline_columns = self.inline_columns();
         let widths = self.widths(inline_columns);
         writeln!(f, "{}", line(&self.columns, &widths, self.names()))?;
+        let mut text = String::new();
         for row in &self.rows {
             let (inline, below) = row.split_at(inline_columns);
-            self.row(f, &widths, inline)?;
-            let below = below.iter().filter(|text| !text.is_empty());
-            for text in below.flat_map(|text| wrap(text, self.limit - INDENT)) {
-                writeln!(f, "{:INDENT$}{text}", "")?;
+            text.clear();
+            self.push_row(&mut text, &widths, inline);
+            f.write_str(&text)?;
+
+            let mut below = below.first().map(String::as_str).filter(|text| !text.is_empty());
+            while let Some(line) = next_line(&mut below, self.limit - INDENT) {
+                writeln!(f, "{:INDENT$}{line}", "")?;
             }
         }
         Ok(())
@@ -293,7 +319,13 @@ mod tests {
             )
         );
         assert_eq!(explained("x").wide().to_string().lines().count(), 2);
+        let wrap = |text, width| {
+            let mut rest = Some(text);
+            std::iter::from_fn(|| next_line(&mut rest, width)).collect::<Vec<_>>()
+        };
         assert_eq!(wrap("ab abcdefgh c", 3), ["ab", "abcdefgh", "c"]);
+        assert_eq!(wrap("äö ü  ß", 4), ["äö ü", "ß"]);
+        assert_eq!(wrap("", 4), [""]);
     }
 
     #[test]

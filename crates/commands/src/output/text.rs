@@ -18,16 +18,18 @@ pub(crate) fn cell(bytes: &[u8]) -> String {
 
 /// Formats bytes as a cell, truncated if long.
 pub(crate) fn short_cell(bytes: &[u8]) -> String {
-    shorten(&cell(bytes))
+    let Ok(text) = std::str::from_utf8(bytes) else { return cell(bytes) };
+    // A value can have a megabyte, so only the part that is shown is escaped.
+    escape::line(&shorten(text))
 }
 
 /// Truncates text to `CELL_CHARS_MAX` characters, ending in an ellipsis.
 pub(crate) fn shorten(text: &str) -> String {
-    if text.chars().count() <= CELL_CHARS_MAX {
-        return text.to_owned();
+    let mut from_last = text.char_indices().skip(CELL_CHARS_MAX - 1);
+    match (from_last.next(), from_last.next()) {
+        (Some((last, _)), Some(_)) => [&text[..last], "…"].concat(),
+        _ => text.to_owned(),
     }
-    let head: String = text.chars().take(CELL_CHARS_MAX - 1).collect();
-    format!("{head}…")
 }
 
 /// Formats the id of a partition. It is quoted and escaped if it could be mistaken for another.
