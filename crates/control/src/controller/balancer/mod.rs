@@ -12,6 +12,7 @@
 //! Joining workers get no partitions until they are due. Nothing is planned while the scheduler works off a backlog of
 //! grants: a plan would place all those partitions again, and take CPU time from their failover.
 
+mod backlog;
 mod join;
 mod joins;
 mod ledger;
@@ -22,11 +23,10 @@ mod tests;
 use std::{collections::BTreeMap, fmt::Write as _, time::Duration};
 
 use quorate_core::{
-    Change, Command, Key, Kind, Partition, Revision, Settings, State,
+    Change, Command, Key, Kind, Revision, Settings, State,
     internal::{
         policy,
-        timing::{PLAN_MS, REPORT_MS, RETRY_MS},
-        unsettled,
+        timing::{PLAN_MS, REPORT_MS},
     },
     registry::plan::Basis,
     store::rejection::Reason,
@@ -34,7 +34,7 @@ use quorate_core::{
 use quorate_plan::{Strategies, internal::Joiners};
 
 pub use self::moves::{MovePlan, PlannedMove, plan_now};
-use self::{join::Shares, joins::Joins, ledger::Ledgers};
+use self::{backlog::Backlog, join::Shares, joins::Joins, ledger::Ledgers};
 use super::{
     changes,
     runner::{Action, ActionCount, Controller, Now, Outcome, Pace, Plan, held},
@@ -48,9 +48,6 @@ use crate::{
 /// Maximum number of moves retried one by one after a limit rejects the whole batch.
 const SINGLE_RETRIES_MAX: usize = 8;
 
-/// With more unowned partitions than this, the scheduler has a backlog.
-const BACKLOG_MIN: usize = 1_000;
-
 /// The controller that periodically rebalances partitions across workers.
 #[derive(Debug, Default)]
 pub(super) struct Balancer {
@@ -61,8 +58,7 @@ pub(super) struct Balancer {
     ledgers: Ledgers,
     /// When this coordinator began to lead, on its monotonic clock.
     leads_since_ms: Option<u64>,
-    /// Since when the scheduler has a backlog, on the same clock.
-    backlog_since_ms: Option<u64>,
+    backlog: Backlog,
     shares: Shares,
     /// Whether the timer has fired since the last pass.
     has_ticked: bool,
@@ -112,7 +108,7 @@ impl Controller for Balancer {
     }
 
     fn plan(&mut self, state: &State, _: &Strategies, now: Now) -> Plan {
-        if self.yields_to_grants(state, now) {
+        if self.backlog.goes_first(state, now.elapsed_ms) {
             return Err(HoldReason::UnderWay);
         }
         if !self.is_periodic {
@@ -155,17 +151,6 @@ impl Controller for Balancer {
 
     fn due(&self, state: &State, now: Now) -> Option<Duration> {
         self.shares.due(state, now.unix_ms)
-    }
-}
-
-impl Balancer {
-    /// Returns whether a backlog of grants goes first. That ends after [`RETRY_MS`], since its partitions may fit nowhere.
-    fn yields_to_grants(&mut self, state: &State, now: Now) -> bool {
-        let mut unowned = unsettled::<Partition>(state).filter(|(.., it)| it.owner.is_none());
-        let has_backlog = unowned.nth(BACKLOG_MIN).is_some();
-        self.backlog_since_ms =
-            has_backlog.then(|| self.backlog_since_ms.unwrap_or(now.elapsed_ms));
-        self.backlog_since_ms.is_some_and(|since_ms| now.elapsed_ms < since_ms + RETRY_MS)
     }
 }
 

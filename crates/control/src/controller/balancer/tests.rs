@@ -321,3 +321,23 @@ fn a_backlog_that_fits_nowhere_delays_balancing_only_once() {
     assert_eq!([0, RETRY_MS - 1].map(&mut pass), [Err(HoldReason::UnderWay); 2]);
     assert_eq!([RETRY_MS, RETRY_MS + 1].map(&mut pass), [Ok(1); 2]);
 }
+
+#[test]
+fn a_backlog_goes_first_for_as_long_as_it_shrinks() {
+    let mut state = empty_state();
+    let owner = Owner { worker: name("a"), session: worker(&mut state, "a", 1_000_000) };
+    for network in ["first", "second"] {
+        run(&mut state, &Command::ApplyNetwork(chain(network, 1_001)));
+    }
+    let mut backlog = super::Backlog::default();
+    assert!(backlog.goes_first(&state, 0));
+
+    let grant =
+        |index| Grant { partition: PartitionId::new(name("first"), index), owner: owner.clone() };
+    for grants in (0..1_001).map(grant).collect::<Vec<_>>().chunks(250) {
+        run(&mut state, &Command::AssignPartitions { grants: grants.to_vec() });
+    }
+    assert!(backlog.goes_first(&state, RETRY_MS));
+    assert!(backlog.goes_first(&state, 2 * RETRY_MS - 1));
+    assert!(!backlog.goes_first(&state, 2 * RETRY_MS));
+}

@@ -3,10 +3,13 @@
 //! Updated incrementally, so that the cost of a reconcile pass depends on the changes and not on the size of the state. Each scope
 //! is planned by itself: partitions that fit nowhere are not tried again until something in their own scope has changed.
 //!
+//! A pass proposes a limited number of grants, those of small scopes first. So the failover of a few partitions does not wait until
+//! a million new ones have owners.
+//!
 //! It can be rebuilt from the state, except for one hint: the worker that was asked to release a partition, which the next grant
 //! should avoid.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use quorate_core::{
     Grant, Key, KeyRange, Kind, Name, Owner, Partition, PartitionId, PartitionState, Record,
@@ -23,6 +26,9 @@ use crate::controller::{
     changes::{self, Changed},
     followed::{Followed, PolicyChanges},
 };
+
+/// Maximum number of grants in one pass. Changes in other scopes wait for these, which takes a fraction of a second.
+pub(super) const PASS_GRANTS_MAX: usize = 4_000;
 
 /// Incremental index of unassigned partitions and the workers that could own them.
 #[derive(Debug)]
@@ -46,6 +52,8 @@ pub(super) struct Ledger {
     failures: BTreeMap<Scope, Failure>,
     /// Followed only while there are such.
     policies: PolicyChanges,
+    /// The planned grants that did not fit into their pass. They are dropped when anything but grants changes their scope.
+    postponed: BTreeMap<Scope, VecDeque<Grant>>,
 }
 
 impl Ledger {
@@ -61,6 +69,7 @@ impl Ledger {
             views: Followed::of(state),
             failures: BTreeMap::new(),
             policies: PolicyChanges::default(),
+            postponed: BTreeMap::new(),
         };
         for (name, _) in state.live_workers().filter(|(_, it)| it.state == WorkerState::Active) {
             ledger.active.insert(name);
@@ -141,19 +150,25 @@ impl Ledger {
     /// Computes the next grants, scope by scope. `state` must be the one last passed to `follow`.
     pub(super) fn grants(&mut self, state: &State, now_ms: u64) -> Vec<Grant> {
         let now_ms = now_ms.max(state.time_ms());
-        let mut grants = Vec::new();
-        for (scope, selection) in self.due_scopes(now_ms) {
-            let attempt = Attempt::new(state, selection, &self.waiting, &self.owned, &self.overdue);
-            if self.failures.get(&scope).is_some_and(|failure| attempt.repeats(failure, now_ms)) {
-                continue;
-            }
+        let due = self.due_scopes(now_ms);
+        self.postponed.retain(|scope, _| due.contains_key(scope));
+        let mut due: Vec<_> = due.into_iter().collect();
+        let sizes = self.waiting_by_scope();
+        due.sort_by_key(|(scope, _)| sizes.get(scope).copied());
 
-            match attempt.run(&mut self.views, &scope, now_ms) {
-                Ok(granted) => {
-                    self.failures.remove(&scope);
-                    grants.extend(granted);
-                }
-                Err(failure) => _ = self.failures.insert(scope, failure),
+        let mut grants = Vec::new();
+        for (scope, selection) in due {
+            let room = PASS_GRANTS_MAX.saturating_sub(grants.len());
+            if room == 0 {
+                break;
+            }
+            let mut planned = self.plan(state, &scope, selection, now_ms);
+            // The networks with a pool, whose partitions get their owners together, are in the shared scope.
+            let count =
+                if scope == Scope::Shared { planned.len() } else { planned.len().min(room) };
+            grants.extend(planned.drain(..count));
+            if !planned.is_empty() {
+                self.postponed.insert(scope, planned);
             }
         }
 
@@ -161,6 +176,45 @@ impl Ledger {
             self.policies = PolicyChanges::since(state);
         }
         grants
+    }
+
+    /// Returns the grants of a scope: those that an earlier pass has postponed, or else those of a new attempt.
+    fn plan(
+        &mut self,
+        state: &State,
+        scope: &Scope,
+        selection: Selection,
+        now_ms: u64,
+    ) -> VecDeque<Grant> {
+        let postponed = self.postponed.remove(scope);
+        let is_overdue = |grant: &Grant| self.overdue.contains(&grant.owner.session);
+        if let Some(planned) = postponed.filter(|planned| !planned.iter().any(is_overdue)) {
+            return planned;
+        }
+
+        let attempt = Attempt::new(state, selection, &self.waiting, &self.owned, &self.overdue);
+        if self.failures.get(scope).is_some_and(|failure| attempt.repeats(failure, now_ms)) {
+            return VecDeque::new();
+        }
+        match attempt.run(&mut self.views, scope, now_ms) {
+            Ok(granted) => {
+                self.failures.remove(scope);
+                granted.into()
+            }
+            Err(failure) => {
+                self.failures.insert(scope.clone(), failure);
+                VecDeque::new()
+            }
+        }
+    }
+
+    /// Counts the waiting partitions of each scope.
+    fn waiting_by_scope(&self) -> BTreeMap<Scope, usize> {
+        let mut sizes = BTreeMap::new();
+        for (name, wishes) in &self.waiting {
+            *sizes.entry(self.views.scopes().of_network(name).clone()).or_default() += wishes.len();
+        }
+        sizes
     }
 
     /// Returns when a hold may end although the state does not change.
@@ -179,30 +233,32 @@ impl Ledger {
         self.due(now_ms).map(selected).collect()
     }
 
-    /// Forgets the failures that a change may have ended.
+    /// Forgets the failures that a change may have ended, and the postponed grants that it may have outdated.
     fn retry_after(&mut self, change: &Changed<'_>) {
-        if self.failures.is_empty() {
+        if self.failures.is_empty() && self.postponed.is_empty() {
             return;
         }
         let key = change.key;
-        let scopes = self.views.scopes();
+        if change.is_placement_setting() || matches!(key.kind, Kind::Role | Kind::Account) {
+            self.failures.clear();
+            self.postponed.clear();
+            return;
+        }
+
         let network = match key.kind {
-            Kind::Setting if change.is_placement_setting() => return self.failures.clear(),
-            Kind::Role | Kind::Account => return self.failures.clear(),
-            Kind::Worker => {
-                for worker in change.workers() {
-                    self.failures.remove(scopes.of_worker(worker));
-                }
-                return;
-            }
             Kind::Partition => key.as_partition().map(|id| id.network),
             Kind::Replicas => key.id::<Replicas>().map(|id| id.network),
             Kind::Set => key.id::<Set>(),
             _ if changes::is_options(key) => network_of_key(&key.bytes),
             _ => None,
         };
-        if let Some(name) = network {
-            self.failures.remove(scopes.of_network(&name));
+        let scopes = self.views.scopes();
+        let of_workers = change.workers().map(|worker| scopes.of_worker(worker));
+        for scope in of_workers.chain(network.as_ref().map(|name| scopes.of_network(name))) {
+            self.failures.remove(scope);
+            if !matches!(key.kind, Kind::Partition | Kind::Replicas) {
+                self.postponed.remove(scope);
+            }
         }
     }
 
@@ -210,7 +266,9 @@ impl Ledger {
     fn follow_clearance(&mut self, state: &State, ids: impl IntoIterator<Item = PartitionId>) {
         let mut clearance = Clearance::of(state);
         for id in ids {
-            self.failures.remove(self.views.scopes().of_network(&id.network));
+            let scope = self.views.scopes().of_network(&id.network);
+            self.failures.remove(scope);
+            self.postponed.remove(scope);
             let unowned = state.partition(&id).filter(|it| it.state == PartitionState::Unassigned);
             match unowned.filter(|_| clearance.awaited(&id).is_none()) {
                 None => _ = self.stop_waiting(&id),
@@ -290,7 +348,7 @@ fn owner(partition: Option<&Partition>) -> Option<&Name> {
     Some(worker)
 }
 
-/// Ignores the caches `views` and `failures`.
+/// Ignores the caches `views`, `failures` and `postponed`.
 #[cfg(test)]
 impl PartialEq for Ledger {
     fn eq(&self, other: &Self) -> bool {

@@ -5,11 +5,13 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 use quorate_core::{
     ApplyNetwork, Command, Grant, Name, NetworkSpec, Owner, PartitionId, PartitionPolicy, Process,
-    Record, RegisterWorker, Reply, Resources, SessionId, Stamp, State, Term, apply,
-    fixtures::{empty_state, name, put},
+    Record, RegisterWorker, Reply, Resources, SessionId, SetCommand, ShardSetOptions, Stamp, State,
+    Term, apply,
+    fixtures::{accept, empty_state, name, open_session, put},
+    internal::shard_set::{ShardSet, WorkerOptions},
 };
 
-use super::grants::Ledger;
+use super::grants::{Ledger, PASS_GRANTS_MAX};
 
 fn run(state: &mut State, command: &Command) -> Option<Reply> {
     let applied = apply(state, Stamp { time_ms: 1, term: Term(1) }, command);
@@ -323,4 +325,45 @@ fn what_is_to_be_released_still_takes_room() {
     let owners = owners(&state);
     assert_eq!(owners["a"], 4, "{owners:?}");
     assert_eq!(owners["b"], 4, "{owners:?}");
+}
+
+/// Creates a set of `count` shards with two workers of its own.
+fn served_set(state: &mut State, text: &str, count: u32) {
+    let options = ShardSetOptions::default();
+    let create = SetCommand::Create { name: name(text), count: Some(count), options };
+    accept(state, &Command::Set(create));
+    for identity in ["a", "b"] {
+        let session = open_session(state, "worker");
+        let options = WorkerOptions { identity: Some(identity.into()), ..WorkerOptions::default() };
+        let set = ShardSet::new(text, count).unwrap();
+        let register = set.registration("127.0.0.1:1", &options, session).unwrap();
+        accept(state, &Command::RegisterWorker(register));
+    }
+}
+
+#[test]
+fn a_small_set_does_not_wait_until_a_large_one_has_its_owners() {
+    let mut state = empty_state();
+    let large = 2 * PASS_GRANTS_MAX + 100;
+    served_set(&mut state, "large", u32::try_from(large).unwrap());
+    let mut ledger = Ledger::of(&state);
+    let mut pass = |state: &mut State| {
+        ledger.follow(state);
+        let grants = ledger.grants(state, 1);
+        for chunk in grants.chunks(super::PARTITIONS_MAX) {
+            accept(state, &Command::AssignPartitions { grants: chunk.to_vec() });
+        }
+        let sets = grants.chunk_by(|a, b| a.partition.network == b.partition.network);
+        sets.map(|set| (set[0].partition.network.clone(), set.len())).collect::<Vec<_>>()
+    };
+
+    assert_eq!(pass(&mut state), [(name("large"), PASS_GRANTS_MAX)]);
+    served_set(&mut state, "small", 10);
+    assert_eq!(pass(&mut state), [(name("small"), 10), (name("large"), PASS_GRANTS_MAX - 10)]);
+    assert_eq!(pass(&mut state), [(name("large"), 110)]);
+    assert_eq!(pass(&mut state), []);
+
+    let mut owned: Vec<_> = owners(&state).into_values().collect();
+    owned.sort_unstable();
+    assert_eq!(owned, [5, 5, large / 2, large / 2]);
 }
