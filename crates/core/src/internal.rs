@@ -47,8 +47,8 @@ pub use crate::{
     registry::{
         policy::timing,
         unsettled::{
-            owned_by, started_unsettled, started_unsettled_in, unsettled, unsettled_in,
-            with_unsettled,
+            moving_partitions, owned_by, started_unsettled, started_unsettled_in, unsettled,
+            unsettled_in, with_unsettled,
         },
     },
     sessions::{

@@ -17,7 +17,7 @@ use super::{
     policy::{PolicyCommand, has_announced_stop, keeps_serving, of_partition, reserved_against},
     set::former,
     standbys::promotable,
-    unsettled::{owned_by, started_unsettled},
+    unsettled::{moving_partitions, owned_by},
 };
 use crate::{
     access::{Need, Right},
@@ -142,7 +142,7 @@ impl<'a> Room<'a> {
     /// may choose another, so this suits only the question whether any worker has room.
     #[must_use]
     pub fn with_untargeted(mut self) -> Self {
-        for (key, _, partition) in started_unsettled(self.state) {
+        for (key, _, partition) in moving_partitions(self.state) {
             if partition.state == PartitionState::Releasing
                 && partition.target.is_none()
                 && let Some(id) = key.as_partition()
@@ -258,7 +258,7 @@ impl<'a> Room<'a> {
     }
 
     fn reserve_targets(&mut self, counts: fn(&Partition) -> bool) {
-        for (key, _, partition) in started_unsettled(self.state) {
+        for (key, _, partition) in moving_partitions(self.state) {
             if counts(partition)
                 && let Some(target) = &partition.target
                 && let Some(id) = key.as_partition()

@@ -33,6 +33,8 @@ pub(crate) struct Unsettled {
     all: KeyMap<()>,
     /// The partitions among them that have had an owner or have a target. Many others may wait for a pool.
     started: KeyMap<()>,
+    /// The partitions among those that have a target or are being released. Many others may have lost their owners.
+    moving: KeyMap<()>,
 }
 
 impl Unsettled {
@@ -48,6 +50,7 @@ impl Unsettled {
         };
         update(&mut self.all, is_unsettled);
         update(&mut self.started, is_started);
+        update(&mut self.moving, is_moving);
     }
 }
 
@@ -61,6 +64,11 @@ pub fn unsettled<T: RecordValue>(state: &State) -> impl Iterator<Item = Found<'_
 /// Returns the unsettled partitions that have had an owner or have a target, in key order.
 pub fn started_unsettled(state: &State) -> impl Iterator<Item = Found<'_, Partition>> {
     state.in_use.unsettled.started.iter().filter_map(|(key, ())| find(state, key))
+}
+
+/// Returns the partitions that have a target or are being released, in key order.
+pub fn moving_partitions(state: &State) -> impl Iterator<Item = Found<'_, Partition>> {
+    state.in_use.unsettled.moving.iter().filter_map(|(key, ())| find(state, key))
 }
 
 /// Like [`started_unsettled`], for one set or network.
@@ -121,6 +129,11 @@ fn is_started(record: &Record) -> bool {
     let has_started =
         |partition: &Partition| partition.epoch.is_some() || partition.target.is_some();
     Partition::of(record).is_some_and(has_started) && is_unsettled(record)
+}
+
+fn is_moving(record: &Record) -> bool {
+    Partition::of(record)
+        .is_some_and(|it| it.target.is_some() || it.state == PartitionState::Releasing)
 }
 
 fn is_unsettled(record: &Record) -> bool {

@@ -8,38 +8,43 @@ use quorate_core::{
 /// With more unowned partitions than this, the scheduler has a backlog.
 const BACKLOG_MIN: usize = 1_000;
 
-/// The progress of the scheduler, judged once in each period of [`RETRY_MS`].
+/// Follows how many partitions begin or cease to wait for an owner.
+///
+/// A backlog goes first while it grows or shrinks, and for [`RETRY_MS`] longer. After that its partitions fit nowhere, and a move
+/// may make room for them.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
-    /// The time on the leader's monotonic clock and the revision at which the present period began. `None` without a backlog.
-    period: Option<(u64, Revision)>,
-    /// Whether the last period brought few grants. The unowned partitions then fit nowhere, and a move may make room for them.
-    is_stuck: bool,
+    /// The last revision that was read. `None` on a new leader.
+    seen: Option<Revision>,
+    /// The number of such partitions since `until_ms` was last set.
+    changed: usize,
+    /// Until when a backlog goes first, on the leader's monotonic clock.
+    until_ms: u64,
 }
 
 impl Backlog {
-    /// Returns whether there is a backlog that the scheduler makes progress with.
+    /// Returns whether there is a backlog that the scheduler may make progress with.
     pub(super) fn goes_first(&mut self, state: &State, elapsed_ms: u64) -> bool {
-        let mut unowned = unsettled::<Partition>(state).filter(|(.., it)| it.owner.is_none());
-        if unowned.nth(BACKLOG_MIN).is_none() {
-            *self = Self::default();
-            return false;
+        let seen = self.seen.replace(state.revision());
+        if let Some(seen) = seen {
+            let events = state.history().from(seen.next().max(state.history().oldest()));
+            let changes = events.flat_map(|event| &event.changes);
+            self.changed += changes.filter(|it| changes_backlog(it)).take(BACKLOG_MIN + 1).count();
+        }
+        if seen.is_none() || self.changed > BACKLOG_MIN {
+            self.changed = 0;
+            self.until_ms = elapsed_ms + RETRY_MS;
         }
 
-        let now = (elapsed_ms, state.revision());
-        let (began_ms, revision) = *self.period.get_or_insert(now);
-        if began_ms + RETRY_MS <= elapsed_ms {
-            let events = state.history().from(revision.next().max(state.history().oldest()));
-            let mut grants = events.flat_map(|event| &*event.changes).filter(|it| is_grant(it));
-            self.is_stuck = grants.nth(BACKLOG_MIN).is_none();
-            self.period = Some(now);
-        }
-        !self.is_stuck
+        let unowned = || unsettled::<Partition>(state).filter(|(.., it)| it.owner.is_none());
+        elapsed_ms < self.until_ms && unowned().nth(BACKLOG_MIN).is_some()
     }
 }
 
-fn is_grant(change: &Change) -> bool {
-    let [before, after] = [&change.previous, &change.current]
-        .map(|record| Some(Partition::of(&record.as_deref()?.value)?.owner.is_some()));
-    before == Some(false) && after == Some(true)
+fn changes_backlog(change: &Change) -> bool {
+    let [waited, waits] = [&change.previous, &change.current].map(|record| {
+        let partition = record.as_deref().and_then(|record| Partition::of(&record.value));
+        partition.is_some_and(|partition| partition.owner.is_none())
+    });
+    waited != waits
 }

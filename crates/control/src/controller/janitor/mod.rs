@@ -11,7 +11,7 @@ mod tests;
 
 use quorate_core::{
     Command, Key, Name, PartitionId, PartitionState, Settings, State, Worker,
-    internal::{policy::lifetime, shard_set::set_of, started_unsettled},
+    internal::{moving_partitions, policy::lifetime, shard_set::set_of},
     registry::plan::Basis,
 };
 use quorate_plan::Strategies;
@@ -65,7 +65,7 @@ fn why_removed(state: &State, name: &Name, worker: &Worker, now: Now) -> Option<
 
 /// Clears partition targets that name a worker that no longer exists.
 fn forget_targets(state: &State) -> Option<Action> {
-    let waiting = started_unsettled(state).filter_map(|(key, _, partition)| {
+    let waiting = moving_partitions(state).filter_map(|(key, _, partition)| {
         let gone = partition.target.as_ref().is_some_and(|target| state.worker(target).is_none());
         let waits = gone
             && matches!(partition.state, PartitionState::Unassigned | PartitionState::Releasing);

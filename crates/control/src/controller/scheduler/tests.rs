@@ -344,6 +344,7 @@ fn served_set(state: &mut State, text: &str, count: u32) {
 #[test]
 fn a_small_set_does_not_wait_until_a_large_one_has_its_owners() {
     let mut state = empty_state();
+    accept(&mut state, &Command::RaiseLevel { to: quorate_core::Level::NEWEST });
     let large = 2 * PASS_GRANTS_MAX + 100;
     served_set(&mut state, "large", u32::try_from(large).unwrap());
     let mut ledger = Ledger::of(&state);

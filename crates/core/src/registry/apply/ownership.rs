@@ -61,7 +61,7 @@ use crate::{
         room::{Room, is_protected},
         set::{Set, ShardSet, workers::shard_set_label},
         standbys::{of_partition as replicas_of, promotable, standbys_of},
-        unsettled::{owned_by, started_unsettled},
+        unsettled::{moving_partitions, owned_by},
     },
     sessions::apply::eviction::is_evicted,
     store::{
@@ -646,7 +646,7 @@ fn fit(draft: &Draft<'_>, targets: &BTreeSet<Name>) -> Result<(), Rejection> {
     let mut expected: BTreeMap<&Name, ExpectedLoad> =
         targets.iter().map(|target| (target, ExpectedLoad::default())).collect();
     let moving =
-        started_unsettled(draft.state()).filter(|(.., partition)| partition.target.is_some());
+        moving_partitions(draft.state()).filter(|(.., partition)| partition.target.is_some());
     let moved = draft.changes().iter().map(|change| &change.key);
     for key in moving.map(|(key, ..)| key).chain(moved).collect::<BTreeSet<_>>() {
         let Some(partition) = &partition(draft, key) else { continue };

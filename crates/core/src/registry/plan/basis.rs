@@ -23,7 +23,7 @@ use crate::{
         key::{Key, Kind},
         name::Name,
     },
-    registry::unsettled::{owned_by, unsettled},
+    registry::unsettled::{moving_partitions, owned_by},
     store::{
         record::{Partition, PartitionState},
         state::State,
@@ -120,7 +120,7 @@ fn occupancies(state: &State, of: &[Occupancy]) -> Vec<Occupancy> {
     }
     let at: BTreeMap<&Name, usize> = of.iter().zip(0..).map(|(it, at)| (&it.worker, at)).collect();
     let owned = at.keys().flat_map(|worker| owned_by(state, worker));
-    let moving = unsettled::<Partition>(state).filter(|(.., it)| it.target.is_some());
+    let moving = moving_partitions(state).filter(|(.., it)| it.target.is_some());
     for (_, record, partition) in owned.filter(|(.., it)| it.target.is_none()).chain(moving) {
         if let Some(at) = counts_on(partition).and_then(|worker| at.get(worker)) {
             let one = &mut now[*at];

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
     Name, PartitionId, PartitionState, State, WorkerState,
-    internal::{policy::needs_room, replicas::promotable, room::Room, started_unsettled},
+    internal::{moving_partitions, policy::needs_room, replicas::promotable, room::Room},
     registry::plan::MoveReason,
 };
 
@@ -133,7 +133,7 @@ pub fn successors(
 
 /// Counts each partition that is on its way at its target, so that the next ones spread evenly.
 fn count_begun_moves(drafts: &mut BTreeMap<usize, Draft<'_>>, index: &ViewIndex, state: &State) {
-    for (key, _, partition) in started_unsettled(state) {
+    for (key, _, partition) in moving_partitions(state) {
         if partition.state != PartitionState::Assigned
             && let Some(target) = &partition.target
             && let Some(id) = key.as_partition()
