@@ -53,6 +53,8 @@ struct Cluster {
     granted: Vec<PartitionId>,
     /// Whether the workers release what they are asked to.
     releases: bool,
+    /// The reads with which the workers have found what to release. Real ones are told.
+    workers_reads: u64,
 }
 
 #[derive(Default)]
@@ -70,8 +72,14 @@ impl Cluster {
         let mut state = empty_state();
         accept(&mut state, &Command::RaiseLevel { to: level });
         let seen = state.revision();
-        let mut cluster =
-            Self { state, leader: Leader::default(), seen, granted: Vec::new(), releases: true };
+        let mut cluster = Self {
+            state,
+            leader: Leader::default(),
+            seen,
+            granted: Vec::new(),
+            releases: true,
+            workers_reads: 0,
+        };
         cluster.set("balance_interval_ms", "1000");
         cluster
     }
@@ -184,6 +192,7 @@ impl Cluster {
     /// Releases what is asked for, and lets new standbys catch up.
     fn work(&mut self) {
         let mut commands = Vec::new();
+        let before = visited();
         for (key, _, partition) in unsettled::<Partition>(&self.state) {
             if self.releases
                 && matches!(partition.state, PartitionState::Releasing | PartitionState::Deleted)
@@ -192,6 +201,7 @@ impl Cluster {
                 commands.push(Command::ReleasePartition { id, epoch: partition.epoch.unwrap() });
             }
         }
+        self.workers_reads += visited() - before;
 
         let changes = self.state.history().from(self.seen.next()).flat_map(|it| it.changes.iter());
         for id in changes.filter_map(|change| change.key.id::<Replicas>()) {

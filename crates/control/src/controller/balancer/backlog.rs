@@ -23,8 +23,8 @@ pub(super) struct Backlog {
 }
 
 impl Backlog {
-    /// Returns whether there is a backlog that the scheduler may make progress with.
-    pub(super) fn goes_first(&mut self, state: &State, elapsed_ms: u64) -> bool {
+    /// Reads the new events.
+    pub(super) fn follow(&mut self, state: &State, elapsed_ms: u64) {
         let seen = self.seen.replace(state.revision());
         if let Some(seen) = seen {
             let events = state.history().from(seen.next().max(state.history().oldest()));
@@ -35,7 +35,10 @@ impl Backlog {
             self.changed = 0;
             self.until_ms = elapsed_ms + RETRY_MS;
         }
+    }
 
+    /// Returns whether there is a backlog that the scheduler may make progress with.
+    pub(super) fn goes_first(&self, state: &State, elapsed_ms: u64) -> bool {
         let unowned = || unsettled::<Partition>(state).filter(|(.., it)| it.owner.is_none());
         elapsed_ms < self.until_ms && unowned().nth(BACKLOG_MIN).is_some()
     }

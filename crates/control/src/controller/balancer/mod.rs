@@ -90,6 +90,7 @@ impl Controller for Balancer {
 
     fn follow(&mut self, state: &State, now: Now) -> bool {
         self.is_periodic = std::mem::take(&mut self.has_ticked);
+        self.backlog.follow(state, now.elapsed_ms);
         self.shares.follow(state, now.unix_ms, self.is_periodic);
         if !self.is_periodic {
             return self.shares.has_work(state);

@@ -330,14 +330,18 @@ fn a_backlog_goes_first_for_as_long_as_it_shrinks() {
         run(&mut state, &Command::ApplyNetwork(chain(network, 1_001)));
     }
     let mut backlog = super::Backlog::default();
-    assert!(backlog.goes_first(&state, 0));
+    let mut goes_first = |state: &State, elapsed_ms| {
+        backlog.follow(state, elapsed_ms);
+        backlog.goes_first(state, elapsed_ms)
+    };
+    assert!(goes_first(&state, 0));
 
     let grant =
         |index| Grant { partition: PartitionId::new(name("first"), index), owner: owner.clone() };
     for grants in (0..1_001).map(grant).collect::<Vec<_>>().chunks(250) {
         run(&mut state, &Command::AssignPartitions { grants: grants.to_vec() });
     }
-    assert!(backlog.goes_first(&state, RETRY_MS));
-    assert!(backlog.goes_first(&state, 2 * RETRY_MS - 1));
-    assert!(!backlog.goes_first(&state, 2 * RETRY_MS));
+    assert!(goes_first(&state, RETRY_MS));
+    assert!(goes_first(&state, 2 * RETRY_MS - 1));
+    assert!(!goes_first(&state, 2 * RETRY_MS));
 }

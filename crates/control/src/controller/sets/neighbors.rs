@@ -49,10 +49,10 @@ fn costs(others: u32, neighbor: Neighbor) -> BTreeMap<&'static str, u64> {
 
     let mut costs = BTreeMap::new();
     let mut measure = |job, work: &dyn Fn(&mut Cluster)| {
-        let before = visited();
+        let before = visited() - cluster.workers_reads;
         work(&mut cluster);
         cluster.run(5);
-        costs.insert(job, visited() - before);
+        costs.insert(job, visited() - cluster.workers_reads - before);
     };
     measure("create", &|cluster| {
         create_named_set(&mut cluster.state, "small", 16);
