@@ -36,8 +36,7 @@ pub(super) struct Call {
     pub(super) captures: Vec<(String, String)>,
     /// A part of the error that the call must fail with.
     pub(super) refusal: Option<String>,
-    /// Whether its work grows by its nature. The script gives the reason in words.
-    pub(super) may_grow: bool,
+    pub(super) growth: Option<Growth>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -46,6 +45,12 @@ pub(super) enum Mode {
     Setup,
     /// The script does not wait for the response.
     Background,
+}
+
+/// Why a call's work may grow. The script gives the reason in words.
+pub(super) enum Growth {
+    Inherent,
+    Avoidable,
 }
 
 impl Script {
@@ -107,7 +112,7 @@ impl Call {
             request: request.to_owned(),
             captures: Vec::new(),
             refusal: None,
-            may_grow: false,
+            growth: None,
         })
     }
 
@@ -119,7 +124,8 @@ impl Call {
         }
         match detail.split_once(": ")? {
             ("refused", text) => self.refusal = Some(text.to_owned()),
-            ("grows", _) => self.may_grow = true,
+            ("grows", _) => self.growth = Some(Growth::Inherent),
+            ("still grows", _) => self.growth = Some(Growth::Avoidable),
             _ => return None,
         }
         Some(())
