@@ -130,7 +130,7 @@ fn the_manual_mentions_dataflow_only_to_link_to_its_book() -> Result<()> {
     Ok(())
 }
 
-/// Files and folders of the sources, as ARCHITECTURE.md names them: `core/src/store/apply/mod.rs`, `watch/`.
+/// Files and folders of the sources, as ARCHITECTURE.md names them: `store/core/src/store/apply/mod.rs`, `watch/`.
 #[test]
 fn the_architecture_names_files_that_there_are() -> Result<()> {
     let text = fs::read_to_string(root().join("ARCHITECTURE.md"))?;

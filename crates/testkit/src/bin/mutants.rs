@@ -223,7 +223,7 @@ fn document(arguments: &Arguments, table: &str) -> String {
          Each mutant ran with {seeds} seeds from {from} on: {time} simulated seconds under faults, with \
          {members} members. Without a mutant,\n{sound} seeds found nothing. `caught by` names the \
          invariants in `src/simulation/invariant`; the mutants are defined in\n\
-         `crates/core/src/store/mutation.rs`.\n\n{table}"
+         `crates/store/core/src/store/mutation.rs`.\n\n{table}"
     )
 }
 

@@ -27,7 +27,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// Leaves space for the names of network, process and worker in an alert.
 const TEXT_BYTES_MAX: usize = 400;
 
-/// Each kind has a health check of the same name in `control/src/health/builtin/pipeline.rs`.
+/// Each kind has a health check of the same name in `store/control/src/health/builtin/pipeline.rs`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ProblemKind {
     Stuck,

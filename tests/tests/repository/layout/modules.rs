@@ -12,10 +12,10 @@ use crate::layout::sources::{self, Source};
 
 /// The files that have such a table.
 const PARENTS: [&str; 5] = [
-    "crates/replica/src/lib.rs",
-    "crates/replica/src/consensus/mod.rs",
-    "crates/control/src/lib.rs",
-    "crates/grpc/src/lib.rs",
+    "crates/store/replica/src/lib.rs",
+    "crates/store/replica/src/consensus/mod.rs",
+    "crates/store/control/src/lib.rs",
+    "crates/store/grpc/src/lib.rs",
     "crates/node/src/lib.rs",
 ];
 

@@ -9,16 +9,16 @@ use quorate_plan::internal::PLACEMENT_SETTINGS;
 
 /// The code of views, holds and plans.
 const PLANNERS: &[&str] = &[
-    "crates/plan/src/cluster/balancing",
-    "crates/plan/src/cluster/holds",
-    "crates/plan/src/cluster/moves",
-    "crates/plan/src/cluster/placement",
-    "crates/plan/src/cluster/policy.rs",
-    "crates/plan/src/cluster/view",
-    "crates/control/src/controller/balancer",
-    "crates/control/src/controller/scheduler",
-    "crates/core/src/registry/policy",
-    "crates/core/src/registry/room.rs",
+    "crates/store/plan/src/cluster/balancing",
+    "crates/store/plan/src/cluster/holds",
+    "crates/store/plan/src/cluster/moves",
+    "crates/store/plan/src/cluster/placement",
+    "crates/store/plan/src/cluster/policy.rs",
+    "crates/store/plan/src/cluster/view",
+    "crates/store/control/src/controller/balancer",
+    "crates/store/control/src/controller/scheduler",
+    "crates/store/core/src/registry/policy",
+    "crates/store/core/src/registry/room.rs",
 ];
 
 pub(super) fn violations(root: &Path) -> Vec<String> {

@@ -18,27 +18,25 @@ const FORBIDDEN_MACROS: &[&str] = &["todo", "unimplemented", "dbg"];
 /// Crates that leave system calls to `platform`.
 const PORTABLE: &[&str] = &[
     "client",
-    "control",
-    "core",
-    "etcd-server",
-    "grpc",
-    "http",
-    "json",
     "node",
-    "node",
-    "plan",
-    "proto",
+    "protocol/json",
+    "protocol/proto",
     "quorate",
-    "replica",
-    "storage",
-    "tls",
-    "tls",
-    "web",
+    "store/control",
+    "store/core",
+    "store/etcd-server",
+    "store/grpc",
+    "store/plan",
+    "store/replica",
+    "store/storage",
+    "store/web",
+    "support/http",
+    "support/tls",
 ];
 /// Crates and modules that lead to Linux-only calls.
 const SYSTEM_MODULES: &[&str] = &["libc", "linux", "nix", "rustix"];
 /// Crates that may make the calls that Unix systems share. `tests/check-targets` finds those that macOS lacks.
-const UNIX: &[&str] = &["commands", "python", "supervisor", "worker"];
+const UNIX: &[&str] = &["cli/commands", "python", "support/supervisor", "worker"];
 const LINUX_MODULES: &[&str] = &["libc", "linux"];
 const SYSTEM_PATHS: &[&str] = &["/proc", "/sys"];
 /// The beginnings of the dummy processes of a set that is stored as a network, and of its workers' labels.
@@ -46,9 +44,9 @@ const SET_TEXTS: &[&str] =
     &["shard-", "shards:", "component:shard", "quorate.resizable", "quorate.sets"];
 /// The files that may know those.
 const SET_FILES: &[&str] = &[
-    "crates/core/src/registry/set/former.rs",
-    "crates/core/src/registry/set/workers.rs",
-    "crates/core/src/dataflow/apply/former_set.rs",
+    "crates/store/core/src/registry/set/former.rs",
+    "crates/store/core/src/registry/set/workers.rs",
+    "crates/store/core/src/dataflow/apply/former_set.rs",
 ];
 /// The commands for locks, pools and sets, which must not need the dataflow crate.
 const WITHOUT_DATAFLOW: &[&str] = &["leased", "lock", "pool", "sidecar"];
@@ -127,14 +125,14 @@ fn allow_attributes(source: &Source) -> Vec<String> {
 /// Returns the text of a file of the product, without its tests.
 fn product_text(source: &Source) -> Option<&str> {
     let path = source.path.to_string_lossy();
-    let is_product = path.starts_with("crates/") && path.split('/').nth(2) == Some("src");
+    let is_product = path.starts_with("crates/") && path.contains("/src/");
     let is_test = source.test_only || path.contains("/tests/");
     source.text.split("#[cfg(test)]\nmod tests {").next().filter(|_| is_product && !is_test)
 }
 
 fn registry_below_dataflow(source: &Source) -> Vec<String> {
     let mut found = Vec::new();
-    if source.path.starts_with("crates/core/src/registry") {
+    if source.path.starts_with("crates/store/core/src/registry") {
         each_tokens(product_text(source).unwrap_or_default(), &["dataflow"], &mut |window| {
             if let [TokenTree::Ident(name), ..] = window
                 && name == "dataflow"
@@ -169,13 +167,13 @@ fn replayed_levels(source: &Source) -> Vec<String> {
     const SERVED_MIN: u8 = 12;
     let path = source.path.to_string_lossy();
     let mut found = Vec::new();
-    let Some(product) = product_text(source).filter(|_| !path.starts_with("crates/storage/"))
+    let Some(product) = product_text(source).filter(|_| !path.starts_with("crates/store/storage/"))
     else {
         return found;
     };
 
     let is_replayed = |number: &str| number.parse().is_ok_and(|level: u8| level <= SERVED_MIN);
-    let is_core = path.starts_with("crates/core/");
+    let is_core = path.starts_with("crates/store/core/");
     each_tokens(product, &["Level"], &mut |window| {
         let Some(TokenTree::Ident(first)) = window.first() else { return };
         let words: Vec<_> = window.iter().take(8).map(word).collect();
@@ -200,7 +198,8 @@ fn replayed_levels(source: &Source) -> Vec<String> {
 
 fn dataflow_imports(source: &Source) -> Vec<String> {
     let module = source.path.with_extension("");
-    let is_in = |name: &&str| module.starts_with(format!("crates/commands/src/commands/{name}"));
+    let is_in =
+        |name: &&str| module.starts_with(format!("crates/cli/commands/src/commands/{name}"));
     let mut found = Vec::new();
     if !WITHOUT_DATAFLOW.iter().any(is_in) {
         return found;
@@ -380,7 +379,10 @@ mod tests {
     fn system_calls_are_found_in_portable_crates_only() {
         let text = "use std::os::linux::fs; fn f() { rustix::g(); read(\"/proc/self/stat\"); }";
         let found = |path: &str| system_calls(&Source { path: path.into(), ..source(text) }).len();
-        assert_eq!((found("crates/node/src/a.rs"), found("crates/platform/src/a.rs")), (3, 0));
+        assert_eq!(
+            (found("crates/node/src/a.rs"), found("crates/support/platform/src/a.rs")),
+            (3, 0)
+        );
         assert_eq!(found("crates/worker/src/a.rs"), 2);
     }
 
@@ -389,19 +391,19 @@ mod tests {
         let found =
             |path: &str, text| replayed_levels(&Source { path: path.into(), ..source(text) }).len();
         let gates = "fn f() { a < Level::new(12); a == Level::OLDEST; a < Level::new(13); }";
-        assert_eq!(found("crates/grpc/src/a.rs", gates), 2);
-        assert_eq!(found("crates/core/src/a.rs", gates), 0);
-        assert_eq!(found("crates/storage/src/a.rs", gates), 0);
+        assert_eq!(found("crates/store/grpc/src/a.rs", gates), 2);
+        assert_eq!(found("crates/store/core/src/a.rs", gates), 0);
+        assert_eq!(found("crates/store/storage/src/a.rs", gates), 0);
 
         let constants = "pub const WITH_A: Level = Level(12); pub const WITH_B: Level = Level(13);
                          pub(crate) const WITH_C: Level = Level(7);";
-        assert_eq!(found("crates/core/src/a.rs", constants), 1);
+        assert_eq!(found("crates/store/core/src/a.rs", constants), 1);
     }
 
     #[test]
     fn the_dataflow_crate_is_found_in_commands_that_must_not_use_it() {
         let found = |file: &str| {
-            let path = format!("crates/commands/src/commands/{file}").into();
+            let path = format!("crates/cli/commands/src/commands/{file}").into();
             dataflow_imports(&Source { path, ..source("use quorate_worker::guard;") }).len()
         };
         assert_eq!(["lock.rs", "sidecar/mod.rs", "worker/run.rs"].map(found), [1, 1, 0]);
@@ -412,9 +414,9 @@ mod tests {
         let text =
             "/// See `dataflow`.\nuse crate::{dataflow::A}; fn f() { format!(\"shard-{n}\"); }";
         let at = |path: &str| Source { path: path.into(), ..source(text) };
-        assert_eq!(registry_below_dataflow(&at("crates/core/src/registry/a.rs")).len(), 1);
-        assert_eq!(registry_below_dataflow(&at("crates/core/src/store/a.rs")).len(), 0);
-        assert_eq!(former_sets(&at("crates/plan/src/a.rs")).len(), 1);
+        assert_eq!(registry_below_dataflow(&at("crates/store/core/src/registry/a.rs")).len(), 1);
+        assert_eq!(registry_below_dataflow(&at("crates/store/core/src/store/a.rs")).len(), 0);
+        assert_eq!(former_sets(&at("crates/store/plan/src/a.rs")).len(), 1);
         assert_eq!(former_sets(&at(SET_FILES[0])).len(), 0);
     }
 

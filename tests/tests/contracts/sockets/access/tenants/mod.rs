@@ -168,7 +168,7 @@ fn assert_complete(rows: &[Row]) {
     let filters = rows.iter().filter_map(|row| row.request["filter"].as_object());
     let fields: BTreeSet<_> = filters.flat_map(|filter| filter.keys().cloned()).collect();
     assert_eq!(fields, filter_fields(), "each field of a watch filter needs a row");
-    let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates");
+    let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates/store");
     let served = ["grpc/src/http", "web/src"].map(|folder| routes_in(&sources.join(folder)));
     let routes = ROUTES.map(|(route, ..)| route.to_owned());
     assert_eq!(
