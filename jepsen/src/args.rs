@@ -126,7 +126,8 @@ pub(crate) struct RunArgs {
     #[arg(long)]
     pub(crate) keep_data: bool,
     /// Minimum number of completed operations for a conclusive run [default: five per second (lock,
-    /// ownership, connection and allocation: one), or 5% of the rate if that is less; cpu: a fifth].
+    /// ownership, connection and allocation: one), or 5% of the rate if that is less; cpu: a fifth;
+    /// your own program: one logged act or operation, or none with --check].
     #[arg(long)]
     pub(crate) min_ops: Option<u64>,
     /// Minimum number of faults for a conclusive run [default: one in 12 s, or in 30 s for classes
@@ -303,13 +304,15 @@ impl RunArgs {
         let changes = changes.map(|changes| if is_service { changes.min(1) } else { changes });
         // A short run that needs no fault tests only the start.
         let is_start_only = self.time < 15 && self.min_faults == Some(0);
-        // A program is judged by its own shards and operations.
-        let rate =
-            self.program().map_or_else(|| self.rate.min(self.workload.rate_expected()), |_| 0);
+        let ops = match self.program() {
+            // A program that does nothing violates nothing, so its log or its check must show some work.
+            Some(program) => u64::from(program.check.is_none()),
+            None => self.time * self.rate.min(self.workload.rate_expected()) / 20 / thinned,
+        };
         let leader_changes =
             if is_start_only || self.program().is_some() { 0 } else { changes.unwrap_or(0) };
         Minimum {
-            ops: self.min_ops.unwrap_or(self.time * rate / 20 / thinned),
+            ops: self.min_ops.unwrap_or(ops),
             faults: self.min_faults.unwrap_or(faults),
             leader_changes: self.min_leader_changes.unwrap_or(leader_changes),
         }
@@ -474,6 +477,13 @@ mod tests {
         assert_eq!((minimum.ops, minimum.faults, minimum.leader_changes), (300, 0, 0));
         let minimum = run(&["--time", "20", "--min-ops", "7"]).minimum();
         assert_eq!((minimum.ops, minimum.faults, minimum.leader_changes), (7, 2, 1));
+    }
+
+    #[test]
+    fn a_program_must_log_work_unless_it_has_a_check_or_that_is_waived() {
+        assert_eq!(run(&["--", "worker"]).minimum().ops, 1);
+        assert_eq!(run(&["--check", "verify", "--", "worker"]).minimum().ops, 0);
+        assert_eq!(run(&["--min-ops", "0", "--", "worker"]).minimum().ops, 0);
     }
 
     #[test]

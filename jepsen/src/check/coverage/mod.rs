@@ -179,7 +179,7 @@ impl Tracker {
         match kinds[..] {
             [] if !self.service.has_shards() => {}
             [] if self.has_check => limits.push("only ownership and --check were checked: the program logged nothing to $JEPSEN_LOG"),
-            [] => limits.push("only ownership was checked: the program logged nothing to $JEPSEN_LOG (--min-ops 1 requires work)"),
+            [] => limits.push("only ownership was checked: the program logged nothing to $JEPSEN_LOG (--min-ops 0 accepts that)"),
             [READ] | [ACT, READ] => limits.push("no data was checked: the log has reads, but no writes"),
             ["write"] | [ACT, "write"] => limits.push("no data was checked: the log has writes, but no reads"),
             _ => {}
