@@ -243,6 +243,8 @@ def test_work_is_cancelled_when_its_lock_is_lost(client, run):
     async def work(other):
         with pytest.raises(quorate.LockLost):
             async with other.lock("broken") as lock:
+                # A put detaches the key from its session. Only then can it be deleted.
+                await other.put(lock.key, "")
                 await other.delete(lock.key)
                 await asyncio.sleep(60)
         # The task itself goes on.
@@ -251,6 +253,7 @@ def test_work_is_cancelled_when_its_lock_is_lost(client, run):
 
     run(work)
     with pytest.raises(quorate.LockLost), client.lock("broken") as lock:
+        client.put(lock.key, "")
         client.delete(lock.key)
         until = time.monotonic() + 20
         while lock.is_held and time.monotonic() < until:

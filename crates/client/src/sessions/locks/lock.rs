@@ -106,7 +106,7 @@ impl Lock {
     }
 
     /// Waits until the lock is lost. Resolves before anyone else can acquire it, unless the lock
-    /// was broken by deleting its entry.
+    /// was broken on purpose, by deleting its entry in a transaction that is guarded by its session.
     pub fn lost(&self) -> impl Future<Output = LockLoss> + Send + '_ {
         self.0.lost()
     }

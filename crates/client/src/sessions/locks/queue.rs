@@ -32,7 +32,7 @@ use crate::{
     keys::transaction::entries,
     sessions::{
         exactly_once::Issued,
-        session::{Holding, Lease, Session, SessionLoss},
+        session::{Holding, Lease, Session, SessionLoss, has_ended},
     },
     streams::watch::WatchOptions,
 };
@@ -217,7 +217,7 @@ impl QueueEntry {
 
     /// Deletes this entry from the queue.
     pub(super) async fn leave(mut self) -> Result<(), Error> {
-        self.client().delete(&self.key).await?;
+        delete(self.client(), self.session.id(), &self.key).await?;
         self.left = true;
         Ok(())
     }
@@ -247,15 +247,25 @@ impl Drop for QueueEntry {
     }
 }
 
+/// Deletes an entry. The guard shows the cluster that no other client is breaking the lock by mistake.
+async fn delete(client: &Client, session: SessionId, key: &Key) -> Result<(), Error> {
+    match client.transaction().guard_session(session).delete(key).commit().await {
+        Ok(_) => Ok(()),
+        // The entry was deleted with its session.
+        Err(error) if has_ended(&error) && error.dedup_error().is_none() => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
 /// Deletes an entry that nobody uses any more. It would block its queue for as long as its session
 /// lives, so this retries for as long.
 async fn withdraw(client: Client, lease: Arc<Lease>, key: Key, creation: Option<Issued>) {
     let mut backoff = Backoff::up_to(WITHDRAW_PAUSE_MAX);
     while lease.remaining().is_ok() {
         let is_last_write = creation.is_none_or(|issued| client.writes().retires(issued));
-        match client.delete(&key).await {
-            Ok(_) if is_last_write => return,
-            Ok(_) => {}
+        match delete(&client, lease.id(), &key).await {
+            Ok(()) if is_last_write => return,
+            Ok(()) => {}
             Err(error) if error.kind() == ErrorKind::Rejected => {
                 return log::warn!(%key, %error, "cannot leave a lock's queue until the session ends");
             }

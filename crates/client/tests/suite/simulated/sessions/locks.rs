@@ -103,7 +103,9 @@ async fn a_held_lock_excludes_others_until_its_key_is_deleted_or_its_session_is_
     assert_eq!(client.count(entries("locks/a/")).await.unwrap().value, 1, "nobody else queues");
     assert!(second.try_lock_at("locks").await.unwrap().is_some(), "locks/a is a different lock");
 
-    client.delete(lock.key()).await.unwrap();
+    let slip = client.delete(lock.key()).await.unwrap_err();
+    assert_eq!(slip.reason(), Some(Reason::PreconditionFailed));
+    client.transaction().guard_session(&first).delete(lock.key()).commit().await.unwrap();
     assert_eq!(soon("the lock is lost", lock.lost()).await, LockLoss::Removed);
     assert!(!lock.is_held() && first.is_valid());
 
@@ -164,6 +166,35 @@ async fn a_lock_that_is_dropped_during_an_outage_is_released_after_it() {
 }
 
 #[tokio::test(crate = "simulated")]
+async fn a_request_that_is_cancelled_before_its_confirmation_leaves_the_queue() {
+    let cluster = SimCluster::serving(1).await;
+    let client = cluster.client();
+    let program = cluster.program();
+    let options = SessionOptions::new(Duration::from_secs(30));
+    let session = program.client().open_session(options).await.unwrap();
+    // Opens the session for deduplication, so that the request's first call is its write.
+    session.lock_at("locks/one").await.unwrap().release().await.unwrap();
+
+    program.lose_responses();
+    tokio::time::timeout(Duration::from_secs(1), session.lock_at("locks/one")).await.unwrap_err();
+    assert_eq!(client.count(entries("locks/one/")).await.unwrap().value, 1);
+    program.heal();
+
+    let other = client.open_session(SessionOptions::default()).await.unwrap();
+    soon("the lock is free", other.lock_at("locks/one")).await.unwrap();
+    assert!(session.is_valid(), "the lock was freed by the end of its session");
+}
+
+#[tokio::test(crate = "simulated")]
+async fn releasing_a_lock_whose_session_has_ended_succeeds() {
+    let cluster = SimCluster::serving(1).await;
+    let session = cluster.client().open_session(SessionOptions::default()).await.unwrap();
+    let lock = session.lock_at("locks/one").await.unwrap();
+    session.close().await.unwrap();
+    lock.release().await.unwrap();
+}
+
+#[tokio::test(crate = "simulated")]
 async fn a_waiter_whose_entry_was_deleted_does_not_succeed_the_holder() {
     let cluster = SimCluster::serving(3).await;
     let client = cluster.client();
@@ -177,7 +208,8 @@ async fn a_waiter_whose_entry_was_deleted_does_not_succeed_the_holder() {
     }
 
     let queue = client.range(entries("locks/one/")).all().await.unwrap().value;
-    let both = client.transaction().delete(holder.key()).delete(&queue[1].0);
+    let both =
+        client.transaction().guard_session(&session).delete(holder.key()).delete(&queue[1].0);
     both.commit().await.unwrap();
     let results = futures::future::try_join_all(waiters).await.unwrap();
     assert!(matches!(results[..], [Err(LockError::Gone(LockLoss::Removed)), Ok(_)]), "{results:?}");

@@ -6,6 +6,9 @@
 //! - a place in the queue of a lock or election, which goes only by its own key or with its session;
 //! - the keys of an existing network, unless the range lies within one area of it, such as `networks/words/state/`. That is
 //!   how workers and the commands for state delete.
+//!
+//! A program that lists keys and deletes each must not break a lock either. So the place of a protected session goes only in a
+//! transaction that is guarded by that session. Other sessions may be those of clients that unlock without a guard.
 
 use std::sync::Arc;
 
@@ -20,16 +23,19 @@ use crate::{
     registry::set::definition_key,
     store::{
         apply::draft::Draft,
+        command::Guard,
         record::{Record, Versioned},
-        rejection::Rejection,
+        rejection::{Reason, Rejection},
         reply::KeyedRecord,
     },
 };
 
-/// Deletes the records of a range, and returns them as they were. `meter` is called before each, and can reject the command.
+/// Deletes the records of a range, and returns them as they were. `guards` are those of the transaction. `meter` is called before
+/// each record, and can reject the command.
 pub(super) fn run(
     draft: &mut Draft<'_>,
     range: &KeyRange,
+    guards: &[Guard],
     mut meter: impl FnMut(&Key, &Arc<Versioned<Record>>) -> Result<(), Rejection>,
 ) -> Result<Vec<KeyedRecord>, Rejection> {
     let spares = draft.state().level() >= WITH_SPARED_KEYS
@@ -44,10 +50,14 @@ pub(super) fn run(
                 next = Some(KeyRange::Bounds { kind: Kind::Entry, start, end });
                 break;
             }
-            if !(spares && is_place(key, record.value.session())) {
-                meter(key, record)?;
-                found.push((key.clone(), Arc::clone(record)));
+            if let Some(session) = holder_of_place(key, &record.value) {
+                if spares {
+                    continue;
+                }
+                check_guarded(draft, key, session, guards)?;
             }
+            meter(key, record)?;
+            found.push((key.clone(), Arc::clone(record)));
         }
     }
 
@@ -59,8 +69,28 @@ pub(super) fn run(
     Ok(found)
 }
 
-fn is_place(key: &Key, bound_to: Option<SessionId>) -> bool {
-    bound_to.is_some() && session_of_place(&key.bytes) == bound_to
+/// Returns the session that holds or awaits a lock with this key.
+fn holder_of_place(key: &Key, record: &Record) -> Option<SessionId> {
+    record.session().filter(|session| session_of_place(&key.bytes) == Some(*session))
+}
+
+/// Checks that a protected session's place is deleted in the name of that session. Old logs have no protected sessions.
+fn check_guarded(
+    draft: &Draft<'_>,
+    place: &Key,
+    session: SessionId,
+    guards: &[Guard],
+) -> Result<(), Rejection> {
+    let is_protected = draft.state().policy(&session).is_some_and(|facts| facts.is_protected);
+    if !is_protected || guards.contains(&Guard::Session(session)) {
+        return Ok(());
+    }
+
+    let message = format!(
+        "session {session} holds or awaits a lock with {}: release the lock, or evict the session",
+        place.text()
+    );
+    Err(Rejection::new(Reason::PreconditionFailed, message))
 }
 
 /// Returns the first key after those of the network that `key` belongs to, if `range` must spare them.

@@ -151,13 +151,14 @@ impl Run<'_, '_> {
             }
             Op::Delete { keys, return_previous } => {
                 let mut previous = Vec::new();
-                let deleted = super::delete::run(self.draft, entries(keys)?, |key, record| {
-                    self.budget.read(usize::from(!is_unlimited))?;
-                    if *return_previous {
-                        previous.push(self.budget.reply(state, (key, record))?);
-                    }
-                    Ok(())
-                })?;
+                let deleted =
+                    super::delete::run(self.draft, entries(keys)?, &[], |key, record| {
+                        self.budget.read(usize::from(!is_unlimited))?;
+                        if *return_previous {
+                            previous.push(self.budget.reply(state, (key, record))?);
+                        }
+                        Ok(())
+                    })?;
                 let deleted = deleted.len() as u64;
                 Ok(EtcdReply::Delete { revision: self.revision(), deleted, previous })
             }

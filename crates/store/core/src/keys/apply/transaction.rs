@@ -47,7 +47,7 @@ pub(crate) fn run(
     let mut results = Vec::with_capacity(operations.len());
     for (index, operation) in operations.iter().enumerate() {
         let path = Path { list, index, step: validate::step(operation) };
-        results.push(execute(draft, &mut meter, path, operation)?);
+        results.push(execute(draft, &mut meter, path, operation, &transaction.guards)?);
     }
     Ok(TransactionReply { succeeded, results })
 }
@@ -135,6 +135,7 @@ fn execute(
     meter: &mut Meter<'_>,
     path: Path,
     operation: &Operation,
+    guards: &[Guard],
 ) -> Result<OperationReply, Rejection> {
     match operation {
         Operation::Get { range, limit } => get(draft, meter, path, range, *limit),
@@ -151,7 +152,7 @@ fn execute(
             Ok(OperationReply::Put { previous })
         }
         Operation::Delete { range, return_previous } => {
-            let previous = super::delete::run(draft, range, |key, record| {
+            let previous = super::delete::run(draft, range, guards, |key, record| {
                 meter.read(path)?;
                 if *return_previous { meter.reply(path, key, record) } else { Ok(()) }
             })?;

@@ -1,7 +1,8 @@
 //! What a range deletion spares, and what an update keeps.
 
 use quorate_core::{
-    Command, Entry, Key, KeyRange, Kind, Level, Operation, Record, State, Transaction,
+    Command, Entry, Guard, Key, KeyRange, Kind, Level, Operation, Reason, Record, Reply, State,
+    Transaction,
     fixtures::{self, accept, chain, empty_state, open_session},
     internal::{
         etcd::Op,
@@ -81,6 +82,33 @@ fn keys_in_use_are_deleted_only_by_their_own_key_or_area() {
     }
     let left: Vec<_> = used.iter().filter(|key| keys(&state).contains(key)).collect();
     assert_eq!(left, ["networks/live/position/p"]);
+}
+
+#[test]
+fn the_lock_of_a_protected_session_is_deleted_only_with_that_session_as_a_guard() {
+    let mut state = at(Level::NEWEST);
+    let label = String::new();
+    let open =
+        Command::OpenProtectedSession { provisional: None, ttl_ms: 10_000, label, job: None };
+    let Reply::OpenSession { id: holder, .. } = accept(&mut state, &open) else { panic!() };
+    let other = open_session(&mut state, "other");
+    let place = Key::entry(format!("lock/a/{holder}/1"));
+    let entry = Record::Entry(Entry { value: "".into(), session: Some(holder) });
+    accept(&mut state, &fixtures::put(place.clone(), entry));
+
+    let range = KeyRange::Single(place);
+    let guarded = |session| {
+        Command::Transaction(Transaction {
+            guards: vec![Guard::Session(session)],
+            success: vec![Operation::Delete { range: range.clone(), return_previous: false }],
+            ..Transaction::default()
+        })
+    };
+    for command in deletions(range.clone()).into_iter().chain([guarded(other)]) {
+        assert_eq!(run(&mut state, 1, &command), Err(Reason::PreconditionFailed), "{command:?}");
+    }
+    run(&mut state, 1, &guarded(holder)).unwrap();
+    assert!(keys(&state).is_empty());
 }
 
 #[test]
