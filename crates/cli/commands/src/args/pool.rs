@@ -54,7 +54,7 @@ pub(crate) struct PoolCreate {
     grace: Duration,
     /// Reserve freed resources for any request that has waited this long. Even with `never`, they
     /// are reserved after 30s for a request whose client holds it open, as `pool run` does
-    /// [default: never]
+    /// [default: 30s]
     #[arg(long, value_name = "DURATION", value_parser = millis_or_never)]
     starving_after: Option<u64>,
     /// End an allocation after this time without reported use [default: never]
@@ -131,8 +131,8 @@ impl PoolCreate {
     pub(crate) fn settings(&self) -> PoolChange {
         let mut change = self.capacity.clone();
         change.tenants.extend(self.tenant.iter().cloned());
-        (change.grace_ms, change.starving_after_ms) =
-            (Some(millis(self.grace)), self.starving_after.or(Some(0)));
+        change.grace_ms = Some(millis(self.grace));
+        change.starving_after_ms = self.starving_after;
         change.idle_timeout_ms = self.idle_timeout;
         change
     }

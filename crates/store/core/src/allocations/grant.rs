@@ -113,8 +113,8 @@ extensible! {
         4 => removed_tenants: BTreeSet<Name>, since WITH_LEASES;
         /// How long a revoked grant may be kept. The default is 30 s.
         5 => grace_ms: Option<u64>, since WITH_LEASES;
-        /// The wait after which capacity is reserved for a request. The default is 30 s. 0 means that for leases, and
-        /// never for other requests.
+        /// The wait after which capacity is reserved for a request. The default is 30 s. 0 means never for raw
+        /// requests, and 30 s for all others.
         6 => starving_after_ms: Option<u64>, since WITH_LEASES;
         /// The time without reported use after which a grant is taken back. The default is 0, which means never.
         7 => idle_timeout_ms: Option<u64>, since WITH_LEASES;

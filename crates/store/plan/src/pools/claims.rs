@@ -32,7 +32,7 @@ use crate::allocate::{
     PoolView, RequestId, RevocationReason, StandingGrant, WaitReason, WaitingRequest, allocate_in,
 };
 
-/// When a lease or a required allocation starves in a pool that has no threshold. Raw requests do not, as released programs expect.
+/// When a lease or a required allocation starves in a pool that has no threshold. Raw requests do not, as its operator has chosen.
 const LEASE_STARVING_MS: u64 = 30_000;
 
 pub(super) type Member<'a> = (AllocationId, &'a Allocation);

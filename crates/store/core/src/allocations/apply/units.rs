@@ -10,7 +10,7 @@ use crate::{
     allocations::grant::{PoolUnits, Units, unit_variables, units_of},
     base::{
         key::{AllocationId, Key},
-        level::WITH_PASSED_UNITS,
+        level::{WITH_KEPT_UNIT_NAMES, WITH_PASSED_UNITS},
         name::Name,
         resources::Resources,
     },
@@ -128,11 +128,42 @@ pub(crate) fn put(draft: &mut Draft<'_>, pool: &Name, units: Units) -> Result<()
         return Err(Rejection { field: "units".into(), ..rejection });
     }
 
+    if state.level() >= WITH_KEPT_UNIT_NAMES {
+        check_no_rename(state, pool, &known, &units)?;
+    }
+
     let key = Key::of::<PoolUnits>(pool);
     if units.is_empty() {
         draft.delete(&key);
     } else if units != known {
         draft.put(&key, Record::PoolUnits(Arc::new(PoolUnits { units })));
+    }
+    Ok(())
+}
+
+/// Refuses a list that drops a granted unit and has a new one. If both names mean one device, two jobs would get it.
+fn check_no_rename(
+    state: &State,
+    pool: &Name,
+    known: &Units,
+    units: &Units,
+) -> Result<(), Rejection> {
+    for (resource, before) in known {
+        let Some(after) = units.get(resource) else { continue };
+        let is_granted = |name: &String| {
+            state.in_use.units.contains_key(&(pool.clone(), resource.clone(), name.clone()))
+        };
+        let removed = before.iter().find(|name| !after.contains(name) && is_granted(name));
+        let added = after.iter().find(|name| !before.contains(name) && !is_granted(name));
+
+        if let (Some(removed), Some(added)) = (removed, added) {
+            let message = format!(
+                "{resource} {removed} is granted, so it would be granted twice if {added} is a new name for it: \
+                 rename it while it is free, or add and remove different units in separate changes"
+            );
+            let rejection = Rejection::new(Reason::PreconditionFailed, message);
+            return Err(Rejection { field: "units".into(), ..rejection });
+        }
     }
     Ok(())
 }

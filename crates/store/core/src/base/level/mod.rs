@@ -117,7 +117,8 @@ pub const LEVELS: &[(Level, &str)] = &[
          messages; a shard set is a record of its own, and its partitions can have names; a network's partitions keep \
          their numbers; sets need resources, and workers have named units; a partition is assigned only with its allocation, \
          and keeps it when it moves; a pin can reserve its worker; workers are drained together; workers that are down \
-         give way to new ones, and are deleted with their set",
+         give way to new ones, and are deleted with their set; a set remembers the options that its workers ask for; \
+         a granted unit cannot be renamed; only its own session deletes the key of a protected session's lock",
     ),
 ];
 
@@ -254,6 +255,8 @@ pub(crate) const WITH_STABLE_NUMBERS: Level = Level(13);
 pub const WITH_NEEDS: Level = Level(13);
 /// From this level, a new worker at `workers_max` replaces one that is down.
 pub(crate) const WITH_REPLACED_WORKERS: Level = Level(13);
+/// From this level, one change of a pool cannot both remove a granted unit and add a unit.
+pub(crate) const WITH_KEPT_UNIT_NAMES: Level = Level(13);
 
 /// From this level, a worker can release partitions in a report.
 pub(crate) const WITH_BATCHED_RELEASES: Level = Level(13);

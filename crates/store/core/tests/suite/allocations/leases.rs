@@ -171,6 +171,28 @@ fn creating_a_pool_again_never_changes_it() {
 }
 
 #[test]
+fn a_granted_unit_cannot_be_renamed() {
+    let mut state = with_pool(units(&["0", "1"]));
+    lease(&mut state, 1);
+    assert_eq!(set(&mut state, units(&["a", "1"])), Err(Reason::PreconditionFailed));
+
+    // A free unit can be renamed, and a granted one replaced in two changes.
+    for names in [&["0", "b"][..], &["0", "b", "c"], &["b", "c"], &["0", "b"]] {
+        assert_eq!(set(&mut state, units(names)), Ok(Reply::Done), "{names:?}");
+    }
+
+    let mut old = empty_state();
+    accept(&mut old, &Command::RaiseLevel { to: Level::new(12) });
+    accept(&mut old, &Command::Pool(PoolCommand::Create(name("p"), change(units(&["0"])))));
+    lease(&mut old, 1);
+    assert_eq!(
+        set(&mut old, units(&["a"])),
+        Ok(Reply::Done),
+        "an old log replays as it was applied"
+    );
+}
+
+#[test]
 fn below_level_12_a_removed_unit_takes_capacity_while_it_is_granted() {
     let mut state = empty_state();
     accept(&mut state, &Command::RaiseLevel { to: Level::new(11) });

@@ -246,6 +246,9 @@ impl Run {
             _ => change.starving_after_ms = Some(random.of(&[5_000, 30_000])),
         }
         change.tenants = [(tenant(team), of_tenant)].into();
+        if let Some(gpus) = change.units.get(&name("gpu")) {
+            self.add_gpus(gpus);
+        }
         self.leader.apply(Command::Pool(PoolCommand::Set(name("p"), Box::new(change))));
         assert_eq!(self.leader.state.check(), Ok(()));
 
@@ -255,10 +258,21 @@ impl Run {
         self.events.insert((self.changed_ms + pause_ms, Event::Change));
     }
 
+    /// Adds those of `gpus` that are new. The change that removes a granted unit cannot do that too.
+    fn add_gpus(&mut self, gpus: &[String]) {
+        let mut all = self.listed_gpus().to_vec();
+        all.retain(|gpu| !gpus.contains(gpu));
+        all.extend_from_slice(gpus);
+        let mut change = PoolChange::default();
+        change.units = [(name("gpu"), all)].into();
+        self.leader.apply(Command::Pool(PoolCommand::Set(name("p"), Box::new(change))));
+    }
+
     fn swap(&mut self) {
         let mut gpus = self.listed_gpus().to_vec();
         gpus.remove(0);
         gpus.push(format!("new{}", self.leader.now_ms));
+        self.add_gpus(&gpus);
         let mut change = PoolChange::default();
         change.units = [(name("gpu"), gpus)].into();
         self.leader.apply(Command::Pool(PoolCommand::Set(name("p"), Box::new(change))));
