@@ -55,6 +55,7 @@ pub use crate::{
             witness::witness,
         },
         policies::{Drain, cordon_serving, cordons_wait_for_room, drain_serving},
+        shard_sets::declare_options,
         standbys::{preview_loss, resize},
     },
     sessions::{

@@ -108,7 +108,7 @@ impl Client {
     /// to release their shards, a few at a time.
     pub fn update_shard_set(&self, name: &Name, options: ShardSetOptions) -> Call<UpdateShardSet> {
         let needs = Needs::of(&options);
-        Call::new(self, UpdateShardSet { name: name.clone(), options, needs })
+        Call::new(self, UpdateShardSet { name: name.clone(), options, needs, from_worker: false })
     }
 
     /// Starts to grow a shard set to a multiple of its count. That cannot be undone. It is complete once no shard is
@@ -304,6 +304,19 @@ pub struct UpdateShardSet {
     name: Name,
     options: ShardSetOptions,
     needs: Needs,
+    from_worker: bool,
+}
+
+/// Tells the cluster which options a starting worker's code asks for. It applies those that differ from what workers asked for
+/// last. Below feature level 13, it applies them all.
+pub fn declare_options(
+    client: &Client,
+    set: &Name,
+    options: ShardSetOptions,
+) -> Call<UpdateShardSet> {
+    let mut call = client.update_shard_set(set, options).idempotent();
+    call.operation.from_worker = true;
+    call
 }
 
 impl Write for UpdateShardSet {}
@@ -320,6 +333,7 @@ impl Operation for UpdateShardSet {
             requires: self.needs.labels.clone(),
             pool: self.needs.pool.clone(),
             tenant: self.needs.tenant.clone(),
+            from_worker: self.from_worker,
             context: carried.context,
         }
     }

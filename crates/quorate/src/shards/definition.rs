@@ -1,6 +1,6 @@
 //! Finds, creates and configures the set that a copy serves. It must not know how a set is stored.
 
-use quorate_client::{ErrorKind, Reason, WorkerProfile};
+use quorate_client::{ErrorKind, Reason, WorkerProfile, internal::declare_options};
 pub(super) use quorate_core::internal::shard_set::{
     ShardSet as Definition, WorkerOptions as CopyOptions,
 };
@@ -153,35 +153,41 @@ pub(super) async fn create(
     }
 }
 
-/// Stores the options that `wanted` sets, and returns the ownership options that are on. It writes only a change, which needs more permissions.
+/// Declares the options that `wanted` sets, and returns the options that are on. Those differ if an operator has changed them.
 pub(super) async fn configure(
     client: &Client,
     found: &Found,
     wanted: &ShardSetOptions,
 ) -> Result<ShardSetOptions, Error> {
-    let stored = &found.options;
-    let mut options = stored.clone();
-    let changed = |new: Option<u64>, old: Option<u64>| new.or(old).filter(|ms| *ms > 0);
-    options.restart_grace_ms = changed(wanted.restart_grace_ms, stored.restart_grace_ms);
-    options.warm_up_ms = changed(wanted.warm_up_ms, stored.warm_up_ms);
-    options.release_deadline_ms = changed(wanted.release_deadline_ms, stored.release_deadline_ms);
-    options.standbys = wanted.standbys.or(stored.standbys).filter(|count| *count > 0);
-    if options == *stored && has_needs(stored, wanted) {
-        return Ok(options);
+    if *wanted == ShardSetOptions::default() {
+        return Ok(found.options.clone());
     }
 
     let name = &found.set.name;
-    match client.update_shard_set(name, wanted.clone()).await {
-        Ok(_) => Ok(options),
-        Err(error) => Err(refused(name, error)),
+    match declare_options(client, name, wanted.clone()).await {
+        Ok(_) => {}
+        // A coordinator of 0.6.0 wants the permission to change the set, even if nothing would change.
+        Err(error) if error.kind() == ErrorKind::Rejected && has_all(&found.options, wanted) => {}
+        Err(error) => return Err(refused(name, error)),
     }
+
+    let options = client.get_shard_set(name).without_states().await?.value.options;
+    if !has_all(&options, wanted) {
+        tracing::info!(set = %name, "an operator has changed options that this worker sets; keeping the operator's values");
+    }
+    Ok(options)
 }
 
-/// Returns whether a set has all needs, required labels, pool and tenant that `wanted` mentions.
-fn has_needs(stored: &ShardSetOptions, wanted: &ShardSetOptions) -> bool {
+/// Returns whether a set has all options, needs, required labels, pool and tenant that `wanted` mentions.
+fn has_all(stored: &ShardSetOptions, wanted: &ShardSetOptions) -> bool {
+    let has = |ms: Option<u64>, stored: Option<u64>| ms.is_none_or(|ms| ms == stored.unwrap_or(0));
     let amount = |resource| stored.needs.get(resource).copied().unwrap_or(0);
     let label = |key| stored.requires.get(key).map_or("", String::as_str);
-    wanted.needs.iter().all(|(resource, needed)| amount(resource) == *needed)
+    has(wanted.restart_grace_ms, stored.restart_grace_ms)
+        && has(wanted.warm_up_ms, stored.warm_up_ms)
+        && has(wanted.release_deadline_ms, stored.release_deadline_ms)
+        && wanted.standbys.is_none_or(|count| count == stored.standbys.unwrap_or(0))
+        && wanted.needs.iter().all(|(resource, needed)| amount(resource) == *needed)
         && wanted.requires.iter().all(|(key, value)| label(key) == value)
         && (wanted.pool.is_none() || wanted.pool == stored.pool)
         && (wanted.tenant.is_none() || wanted.tenant == stored.tenant)

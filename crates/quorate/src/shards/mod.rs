@@ -206,7 +206,8 @@ impl ShardSet {
     }
 
     /// Makes the shards of a copy that stops or expires wait this long for its return, unserved. Like the next two, it is
-    /// an option of the whole set, of at most an hour; the copy that starts last decides.
+    /// an option of the whole set, of at most an hour. A starting copy applies it only if its value differs from
+    /// the one that copies asked for last, so a restart keeps a change by an operator.
     pub fn restart_grace(mut self, grace: Duration) -> Self {
         self.ownership.restart_grace_ms = Some(millis(grace));
         self

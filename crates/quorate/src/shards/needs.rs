@@ -48,8 +48,8 @@ impl ShardSet {
     /// Makes each shard need this amount of a resource, from the set's [pool](ShardSet::pool) if that has the resource, and
     /// otherwise from its copy. A shard is assigned only together with its resources. 0 removes a need.
     ///
-    /// Like the next three, it is an option of the whole set, so the copy that starts last decides. What a copy does not
-    /// mention stays as it is.
+    /// Like the next three, it is an option of the whole set, and is applied like the [restart grace](ShardSet::restart_grace).
+    /// What a copy does not mention stays as it is.
     pub fn needs(mut self, resource: &str, amount: u64) -> Self {
         if let Some(resource) = self.parsed("resource", resource) {
             self.ownership.needs.insert(resource, amount);

@@ -119,7 +119,8 @@ impl<S: Send + Sync + 'static> StatefulShardSet<S> {
         Self { set: self.set.warm_up(timeout), needs_numbers: false, ..self }
     }
 
-    /// Gives each shard `count` standbys, 0 to 4, and lets this copy be one. The copy that starts last decides the count.
+    /// Gives each shard `count` standbys, 0 to 4, and lets this copy be one. The count is an option of the whole set, and is
+    /// applied like the [restart grace](ShardSet::restart_grace).
     ///
     /// `follow` runs for each shard that this copy stands by for. It builds the state, keeps it current, calls
     /// [`Standby::set_ready`], and returns the state after [`Standby::ended`]. One that returns earlier counts as ready. On a

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use quorate::{Client, Error, Shard, ShardSet, Shards, store::Name};
+use quorate::{Client, Error, Shard, ShardSet, Shards, cluster::ShardSetOptions, store::Name};
 use quorate_testkit::{
     SimCluster,
     internal::{simulated, soon, until},
@@ -53,6 +53,35 @@ async fn shards_return_to_a_copy_that_restarts() {
 #[tokio::test(crate = "simulated")]
 async fn with_a_restart_grace_no_shard_moves_while_its_copy_restarts() {
     restart_all(|set| set.restart_grace(HOUR), 12).await;
+}
+
+#[tokio::test(crate = "simulated")]
+async fn a_starting_worker_keeps_an_operators_change_until_its_code_asks_for_another_value() {
+    let cluster = SimCluster::serving(1).await;
+    let client = connect(&cluster);
+    let carts = Name::new("carts").unwrap();
+    let start = async |grace_s, deadline_s, disk| {
+        let set = client.shards("carts", 1).restart_grace(Duration::from_secs(grace_s));
+        let set = set.release_deadline(Duration::from_secs(deadline_s)).requires("disk", disk);
+        set.serve_at("a:80").await.unwrap().leave().await;
+        let options = client.get_shard_set(&carts).await.unwrap().value.options;
+        let disk = options.requires.get("disk").cloned();
+        (options.restart_grace_ms, options.release_deadline_ms, disk)
+    };
+    let first = (Some(30_000), Some(60_000), Some("ssd".to_owned()));
+    assert_eq!(start(30, 60, "ssd").await, first);
+
+    let mut change = ShardSetOptions::default();
+    change.restart_grace_ms = Some(0);
+    change.requires = [("disk".to_owned(), String::new())].into();
+    client.update_shard_set(&carts, change).await.unwrap();
+    assert_eq!(start(30, 60, "ssd").await, (None, Some(60_000), None));
+    assert_eq!(start(30, 90, "ssd").await, (None, Some(90_000), None));
+    assert_eq!(start(40, 90, "hdd").await, (Some(40_000), Some(90_000), Some("hdd".to_owned())));
+
+    // A set that is created again has no declaration of its predecessor.
+    client.delete_shard_set(&carts).await.unwrap();
+    assert_eq!(start(40, 90, "hdd").await.0, Some(40_000));
 }
 
 /// Guarantee 27: the grace is measured on the cluster clock, whatever the machine's clock reads.

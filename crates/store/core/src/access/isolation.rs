@@ -14,7 +14,7 @@ use crate::{
     },
     registry::{
         policy::PolicyCommand,
-        set::{Set, SetCommand, ShardSetOptions},
+        set::{Set, SetCommand, ShardSetOptions, declared::newly_declared},
     },
     store::{
         command::{ApplyNetwork, Command},
@@ -100,6 +100,14 @@ pub(super) fn authorize_targets(
         Command::Policy(PolicyCommand::Configure(name, change)) => {
             let Some(set) = state.value(&Key::set(name)) else { return Ok(()) };
             may_charge_set(state, account, set, change)
+        }
+        Command::Set(SetCommand::Declare { name, options }) => {
+            let Some(set) = state.value::<Set>(&Key::set(name)) else { return Ok(()) };
+            let change = newly_declared(state, name, options);
+            if set.with(&change) != *set {
+                state.allows(account, [&Need::of(Right::Admin, Key::network(name))])?;
+            }
+            may_charge_set(state, account, set, &change)
         }
         Command::Set(SetCommand::Add { name, needs, .. }) if !needs.needs.is_empty() => {
             let pool = state.value::<Set>(&Key::set(name)).and_then(|set| set.pool.as_ref());

@@ -130,6 +130,24 @@ fn a_set_takes_from_a_pool_only_with_the_right_to_the_pool_and_its_tenant() {
 }
 
 #[test]
+fn a_worker_needs_to_administer_its_set_only_if_its_declaration_changes_it() {
+    let standbys = |count| crate::ShardSetOptions { standbys: Some(count), ..Default::default() };
+    let declare =
+        |count| Command::Set(SetCommand::Declare { name: name("s"), options: standbys(count) });
+    let mut state = with_pool(&["write networks:s"]);
+    let create = SetCommand::Create { name: name("s"), count: None, options: standbys(1) };
+    accept(&mut state, &Command::Set(create));
+    assert!(!is_denied(&state, "alice", &declare(1)));
+    assert!(is_denied(&state, "alice", &declare(2)));
+
+    accept(&mut state, &declare(1));
+    accept(&mut state, &Command::Policy(PolicyCommand::Configure(name("s"), standbys(3))));
+    assert!(!is_denied(&state, "alice", &declare(1)));
+    allow(&mut state, &["admin networks:s"]);
+    assert!(!is_denied(&state, "alice", &declare(2)));
+}
+
+#[test]
 fn an_allocation_is_released_by_its_holder_or_an_administrator() {
     let mut state = with_pool(&["write pools:shared", "write networks:own"]);
     for network in ["own", "foreign"] {

@@ -147,6 +147,8 @@ impl Command {
                 | SetCommand::Sync { name, .. }
                 | SetCommand::Delete(name),
             ) => one(Admin, Key::network(name)),
+            // Isolation asks for more if the declaration changes the set.
+            Self::Set(SetCommand::Declare { name, options: _ }) => one(Write, Key::network(name)),
             Self::ScaleProcesses(command) => one(Admin, Key::network(&command.network)),
             Self::MovePartitions { moves, basis: _ } => {
                 (moves.iter().map(|(id, _)| Need::of(Admin, Key::partition(id))).collect(), vec![])

@@ -256,7 +256,8 @@ fn is_subject_to_quotas(command: &Command) -> bool {
             SetCommand::Create { .. }
             | SetCommand::Change { .. }
             | SetCommand::Sync { .. }
-            | SetCommand::Add { .. },
+            | SetCommand::Add { .. }
+            | SetCommand::Declare { .. },
         ) => true,
         Command::DeleteNetwork { .. }
         | Command::Set(SetCommand::Delete(_) | SetCommand::Convert(_))

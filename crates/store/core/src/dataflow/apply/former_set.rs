@@ -26,9 +26,9 @@ use crate::{
         options::ownership_options,
         policy::DeletedSet,
         set::{
-            Set, ShardSet, ShardSetOptions,
+            Set, ShardSet, ShardSetOptions, declared,
             former::{self, SHARDS_MAX, process_id},
-            new_partition, not_converted, refuse_as_network,
+            new_partition, not_converted, options_of, refuse_as_network,
             workers::RESIZABLE_LABEL,
         },
         standbys::Replicas,
@@ -161,6 +161,8 @@ pub(crate) fn convert(draft: &mut Draft<'_>, name: &Name) -> Reply {
         let ownership = ownership_options(state, name);
         let set = Set { is_named, initial_count, count, is_resized, ownership, ..Set::default() };
         set::put(draft, name, set);
+        // The running workers started when their options could not be recorded.
+        declared::remember(draft, name, &options_of(state, name));
         for key in [Key::network(name), key(name), Key::of::<DescribedPartitions>(name)] {
             draft.delete_if_present(&key);
         }

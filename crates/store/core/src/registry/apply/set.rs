@@ -15,7 +15,7 @@ use crate::{
     registry::{
         policy::{BreakerOf, DeletedSet, LostPools},
         set::{
-            Members, SHARDS_MAX, Set, ShardSet, ShardSetOptions, former, new_partition,
+            Members, SHARDS_MAX, Set, ShardSet, ShardSetOptions, declared, former, new_partition,
             workers::{counting_shards, set_of},
         },
     },
@@ -308,6 +308,19 @@ pub(crate) fn configure(
     Ok(Reply::Changed { changed: has_changed.into() })
 }
 
+/// Applies those of a starting worker's options that differ from the last declaration, and records them all.
+pub(crate) fn declare(
+    draft: &mut Draft<'_>,
+    name: &Name,
+    options: &ShardSetOptions,
+) -> Result<Reply, Rejection> {
+    needs::validate(options.needs.keys(), &options.requires)?;
+    let change = declared::newly_declared(draft.state(), name, options);
+    let reply = configure(draft, name, &change)?;
+    declared::remember(draft, name, options);
+    Ok(reply)
+}
+
 pub(crate) fn delete(draft: &mut Draft<'_>, name: &Name) -> Result<Reply, Rejection> {
     if !record(draft.state(), name)?.is_named {
         resize::remember_counts(draft, name);
@@ -315,6 +328,7 @@ pub(crate) fn delete(draft: &mut Draft<'_>, name: &Name) -> Result<Reply, Reject
     draft.delete(&Key::set(name));
     draft.forget(&LostPools(name));
     draft.forget(&BreakerOf(name));
+    declared::forget(draft, name);
     for (key, _) in draft.state().range(&KeyRange::in_network(Kind::Partition, name)) {
         ownership::delete_or_tombstone(draft, key);
     }

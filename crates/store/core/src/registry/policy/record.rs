@@ -26,6 +26,7 @@ use crate::{
         name::Name,
     },
     connections::link::ConnectionFaults,
+    registry::set::ShardSetOptions,
     store::{
         kind::{RecordId, RecordValue as _},
         record::{Record, Versioned},
@@ -78,6 +79,8 @@ pub struct PolicyRecord {
     pub next_partition: u32,
     /// Of a worker: its resources whose units have names.
     pub units: Units,
+    /// Of a set: the options that its workers have last asked for. Boxed, because the records of partitions have this part too.
+    pub declared: Option<Box<ShardSetOptions>>,
 }
 
 /// What the policies remember of a session.
@@ -145,6 +148,7 @@ extensible! {
         35 => units, since WITH_NEEDS;
         36 => is_alone in partition, since WITH_NEEDS;
         37 => job in session, since WITH_SESSION_JOBS;
+        38 => declared, since WITH_SETS;
     }
 }
 

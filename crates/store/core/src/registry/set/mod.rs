@@ -11,9 +11,10 @@
 //!   ownership has ended, in a higher epoch.
 //! - Sets and networks share their names and permissions, and no command for networks applies to a set.
 //!
-//! `workers` says who serves a set. Releases up to 0.6.0 stored a set as a network. `former` reads that form, and
-//! [`ShardSet::find`] returns a set in either.
+//! `workers` says who serves a set, and `declared` which options their code has asked for. Releases up to 0.6.0 stored a set as a
+//! network. `former` reads that form, and [`ShardSet::find`] returns a set in either.
 
+pub(crate) mod declared;
 pub mod former;
 pub(crate) mod workers;
 
@@ -116,6 +117,14 @@ pub enum SetCommand {
         names: Vec<String>,
         /// How their needs differ from the set's.
         needs: PartitionNeeds,
+    },
+    /// Records the options that the code of a starting worker asks for, and applies those that differ from what workers asked
+    /// for last. So it keeps what an operator has changed since.
+    Declare {
+        /// The set.
+        name: Name,
+        /// The options.
+        options: ShardSetOptions,
     },
 }
 

@@ -361,6 +361,7 @@ fn run_set(draft: &mut Draft<'_>, command: &SetCommand) -> Result<Reply, Rejecti
             set::change(draft, name, add, remove)
         }
         SetCommand::Add { name, names, needs } => set::add_with_needs(draft, name, names, needs),
+        SetCommand::Declare { name, options } => set::declare(draft, name, options),
         SetCommand::Delete(name) if is_record(draft.state(), name) => set::delete(draft, name),
         SetCommand::Delete(name) => {
             ShardSet::find(draft.state(), name)?;

@@ -111,8 +111,19 @@ impl Partitions {
         options.pool = optional_name(request.pool.as_deref().unwrap_or_default(), "pool")?;
         options.drops_pool = request.pool.as_deref() == Some("");
         options.tenant = optional_name(&request.tenant, "tenant")?;
-        let command = Command::Policy(PolicyCommand::Configure(name.clone(), options));
+        let mut command = Command::Policy(PolicyCommand::Configure(name.clone(), options.clone()));
         let sender = Sender::new(request.context, &command, caller)?;
+
+        // Workers call at every start, and nearly always have nothing new to say.
+        if request.from_worker {
+            let needs = [of_network(Right::Write, &name)];
+            let (view, header) = self.writer.basis(&sender, &needs).await?;
+            let set = ShardSet::find(&view.state, &name).map_err(ErrorDetails::from)?;
+            match set.declaration(&view.state, options) {
+                Some(declaration) => command = declaration,
+                None => return Ok(changed(header, outline(&view.state, &set), false)),
+            }
+        }
 
         let (header, reply) =
             self.writer.commit(command, &sender).await.map_err(in_request_terms)?;

@@ -13,7 +13,7 @@ pub(super) fn add(golden: &mut Golden) {
     options.standbys = Some(1);
     let commands = [
         SetCommand::Create { name: name("s"), count: Some(300), options: options.clone() },
-        SetCommand::Create { name: name("s"), count: None, options },
+        SetCommand::Create { name: name("s"), count: None, options: options.clone() },
         SetCommand::Change { name: name("s"), add: vec!["a".into()], remove: vec!["7".into()] },
         SetCommand::Delete(name("s")),
         SetCommand::Convert(name("s")),
@@ -24,6 +24,10 @@ pub(super) fn add(golden: &mut Golden) {
     basis.toggle(&partition("s/acme"));
     let sync = SetCommand::Sync { name: name("s"), add: vec!["a".into()], remove: vec![], basis };
     golden.add("sets.sync", &Command::Set(sync));
+    let mut policy = PolicyRecord::default();
+    policy.declared = Some(Box::new(options.clone()));
+    let declare = Command::Set(SetCommand::Declare { name: name("s"), options });
+    golden.add("sets.declared", &(declare, Record::Policy(policy.into())));
 
     let mut set = Set::default();
     set.is_named = true;
