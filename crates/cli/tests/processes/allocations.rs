@@ -44,6 +44,9 @@ fn pools_are_created_shared_and_deleted() {
             "epoch": epoch, "token": token, "tenant": "reports", "state": "granted", "priority": 0,
             "until_ms": null, "revoked_for": null, "required": false,
             "holder_label": "worker w1", "holder_account": null, "holder_worker": null,
+            "lease": false, "units": {}, "cause": null, "user": null, "host": null, "program": null,
+            "waiting_since_ms": rows[0]["waiting_since_ms"].as_u64().unwrap(),
+            "started_ms": rows[0]["started_ms"].as_u64().unwrap(),
         })
     );
     assert_eq!((&rows[1]["id"], &rows[1]["state"]), (&json!(second), &json!("waiting")));

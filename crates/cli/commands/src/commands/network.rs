@@ -95,14 +95,15 @@ pub(super) async fn run_partition(context: &Context, command: PartitionCommand) 
         }
     };
     let client = context.client()?;
-    let rows = views::partitions(&client, network.as_ref())
+    let mut rows = views::partitions(&client, network.as_ref())
         .await
         .map_err(|error| context.explain(&error))?;
     let loads = policies::if_available(
         context,
         quorate_client::internal::partition_loads(&client, network.as_ref()).await,
     )?;
-    output::observed::partitions(context.output, &rows, &loads)
+    output::status::add_observed(&mut rows, &loads);
+    context.output.rows(&rows)
 }
 
 #[derive(Serialize)]
@@ -282,7 +283,7 @@ async fn get(context: &Context, name: &Name) -> Result<()> {
         value["options"] = json!(options(context, name).await?);
         return context.output.one("", &value);
     }
-    let numbers = context.output.table(&[summary]);
+    let numbers = context.output.table(&[summary]).to_string();
     let spec = logical_spec(&network.spec);
     let processes: Vec<_> = spec.processes.iter().map(ProcessRow::new).collect();
     let processes = context.output.table(&processes);

@@ -121,7 +121,7 @@ async fn show(context: &Context, name: &Name, follows: bool) -> Result<()> {
                 }
                 // Problems are not part of the watch.
                 redraw_at = Some(Instant::now() + REDRAW_EVERY * 2);
-                let table = context.output.table(&rows).to_string();
+                let table = context.output.table(&rows);
                 let processes = text::count(rows.len() as u64, "process");
                 let lines = format!("network {name}: {processes}\n\n{table}{problems}");
                 context.output.screen(&lines)?;

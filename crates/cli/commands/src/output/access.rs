@@ -2,6 +2,8 @@
 //!
 //! The names of the JSON fields are an interface: fields are added, never renamed.
 
+use std::fmt;
+
 use quorate_client::Caller;
 use quorate_json::{
     time::rfc3339,
@@ -11,16 +13,14 @@ use quorate_proto::v1::ListTokenUsesResponse;
 use serde::Serialize;
 
 use super::{
-    Column::{self, Left, Text},
-    Row,
-    text::or_dash,
+    Row, Table,
+    text::{dash_if_empty, or_dash},
 };
 
 impl Row for RoleRow {
-    const COLUMNS: &'static [Column] = &[Left("ROLE"), Text("ALLOWS")];
-
-    fn cells(&self) -> Vec<String> {
-        vec![self.name.clone(), listed(&self.permissions)]
+    fn columns(table: &mut Table<'_, Self>) {
+        table.left("ROLE", |row| &row.name);
+        table.text("ALLOWS", |row| listed(&row.permissions));
     }
 }
 
@@ -59,18 +59,21 @@ impl UsedAccountRow {
 }
 
 impl Row for UsedAccountRow {
-    const COLUMNS: &'static [Column] = &[Left("ACCOUNT"), Text("ROLES"), Text("TOKENS")];
+    fn columns(table: &mut Table<'_, Self>) {
+        table.left("ACCOUNT", |row| &row.name);
+        table.text("ROLES", |row| listed(&row.roles));
+        table.text("TOKENS", |row| listed(&texts(&row.tokens)));
+    }
+}
 
-    fn cells(&self) -> Vec<String> {
-        let tokens = self.tokens.iter().map(|it| {
-            let used = match (&it.last_used, &it.observed_since) {
-                (Some(at), _) => format!(" (last used {}Z)", &at[..19]),
-                (None, Some(at)) => format!(" (unused since {}Z)", &at[..19]),
-                (None, None) => String::new(),
-            };
-            format!("{} until {}{used}", it.token.id, &it.token.ends[..10])
-        });
-        vec![self.name.clone(), listed(&self.roles), listed(&tokens.collect::<Vec<_>>())]
+impl fmt::Display for UsedToken {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} until {}", self.token.id, &self.token.ends[..10])?;
+        match (&self.last_used, &self.observed_since) {
+            (Some(at), _) => write!(f, " (last used {}Z)", &at[..19]),
+            (None, Some(at)) => write!(f, " (unused since {}Z)", &at[..19]),
+            (None, None) => Ok(()),
+        }
     }
 }
 
@@ -95,15 +98,14 @@ impl CallerRow {
 }
 
 impl Row for CallerRow {
-    const COLUMNS: &'static [Column] = &[Left("ACCOUNT"), Text("ROLES"), Text("MAY")];
-
-    fn cells(&self) -> Vec<String> {
-        let may = match self.unlimited {
+    fn columns(table: &mut Table<'_, Self>) {
+        table.left("ACCOUNT", |row| or_dash(row.account.as_ref()));
+        table.text("ROLES", |row| listed(&row.roles));
+        table.text("MAY", |row| match row.unlimited {
             true => "everything".to_owned(),
-            false if self.permissions.is_empty() => "nothing".to_owned(),
-            false => listed(&self.permissions),
-        };
-        vec![or_dash(self.account.as_deref()), listed(&self.roles), may]
+            false if row.permissions.is_empty() => "nothing".to_owned(),
+            false => listed(&row.permissions),
+        });
     }
 }
 
@@ -112,20 +114,21 @@ fn texts<'a, T: ToString + 'a>(all: impl IntoIterator<Item = &'a T>) -> Vec<Stri
 }
 
 fn listed(all: &[String]) -> String {
-    if all.is_empty() { "-".to_owned() } else { all.join(", ") }
+    dash_if_empty(&all.join(", "))
 }
 
 #[cfg(test)]
 mod tests {
 
     use super::*;
+    use crate::output::table::cells;
 
     #[test]
     fn an_account_is_a_row() {
         let token = TokenRow { id: "t".into(), ends: "1970-01-01T00:00:00.000Z".into() };
         let account =
             AccountRow { name: "web".into(), roles: vec!["r".into()], tokens: vec![token] };
-        assert_eq!(UsedAccountRow::new(account, &[]).cells(), ["web", "r", "t until 1970-01-01"]);
+        assert_eq!(cells(&UsedAccountRow::new(account, &[])), ["web", "r", "t until 1970-01-01"]);
     }
 
     #[test]

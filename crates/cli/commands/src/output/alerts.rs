@@ -2,17 +2,14 @@
 
 use quorate_json::values::AlertRow;
 
-use super::{
-    Column::{self, Left, Prose},
-    Row,
-};
+use super::{Row, Table};
 
 impl Row for AlertRow {
-    const COLUMNS: &'static [Column] =
-        &[Left("CHECK"), Left("SUBJECT"), Left("SEVERITY"), Left("SINCE"), Prose("MESSAGE")];
-
-    fn cells(&self) -> Vec<String> {
-        let Self { check, subject, severity, since, message, .. } = self;
-        vec![check.clone(), subject.clone(), (*severity).to_owned(), since.clone(), message.clone()]
+    fn columns(table: &mut Table<'_, Self>) {
+        table.left("CHECK", |row| &row.check);
+        table.left("SUBJECT", |row| &row.subject);
+        table.left("SEVERITY", |row| row.severity);
+        table.left("SINCE", |row| &row.since);
+        table.prose("MESSAGE", |row| &row.message);
     }
 }

@@ -10,8 +10,9 @@ use quorate_worker::internal::Lag;
 use serde::Serialize;
 
 use super::{
-    Column::{self, Left, Right},
-    Row, text,
+    Row, Table,
+    quotas::size,
+    text::{dash_if_empty, or_dash},
 };
 
 /// The runtime metrics of one process.
@@ -145,39 +146,22 @@ fn per_second(milli: u64) -> f64 {
 }
 
 impl Row for BusyRow {
-    const COLUMNS: &'static [Column] = &[
-        Left("PROCESS"),
-        Left("WORKER"),
-        Right("INSTANCES"),
-        Right("BUSY"),
-        Right("MESSAGES/S"),
-        Right("WAITING"),
-        Right("UNFINISHED"),
-        Right("OLDEST"),
-        Right("WINDOW"),
-        Right("LAG"),
-        Left("WAITS FOR"),
-    ];
-    const SPARE: &'static [&'static str] = &["UNFINISHED", "WINDOW", "WORKER"];
+    fn columns(table: &mut Table<'_, Self>) {
+        let percent = |ppm: u64| format!("{}%", ppm / 10_000);
+        let seconds = |ms: u64| format!("{}.{} s", ms / 1_000, ms % 1_000 / 100);
 
-    fn cells(&self) -> Vec<String> {
-        let percent = |ppm: Option<u64>| ppm.map(|ppm| format!("{}%", ppm / 10_000));
-        let number = |number: Option<u64>| number.map(|number| number.to_string());
-        let cells = [
-            percent(self.load_ppm),
-            self.handled_per_second.map(|rate| rate.to_string()),
-            number(self.waiting),
-            number(self.unfinished),
-            self.oldest_ms.map(|ms| format!("{}.{} s", ms / 1_000, ms % 1_000 / 100)),
-            percent(self.window_ppm),
-            self.lag_bytes.map(super::quotas::size).or(number(self.lag_messages)),
-        ];
-        let waits_for = (!self.waits_for.is_empty()).then(|| self.waits_for.join(" "));
-        [self.process.clone(), text::or_dash(self.worker.as_deref()), self.instances.to_string()]
-            .into_iter()
-            .chain(cells.map(|cell| text::or_dash(cell.as_deref())))
-            .chain([text::or_dash(waits_for.as_deref())])
-            .collect()
+        table.left("PROCESS", |row| &row.process);
+        table.left("WORKER", |row| or_dash(row.worker.as_ref()));
+        table.right("INSTANCES", |row| row.instances);
+        table.right("BUSY", |row| or_dash(row.load_ppm.map(percent)));
+        table.right("MESSAGES/S", |row| or_dash(row.handled_per_second));
+        table.right("WAITING", |row| or_dash(row.waiting));
+        table.right("UNFINISHED", |row| or_dash(row.unfinished));
+        table.right("OLDEST", |row| or_dash(row.oldest_ms.map(seconds)));
+        table.right("WINDOW", |row| or_dash(row.window_ppm.map(percent)));
+        table.right("LAG", |row| row.lag_bytes.map_or_else(|| or_dash(row.lag_messages), size));
+        table.left("WAITS FOR", |row| dash_if_empty(&row.waits_for.join(" ")));
+        table.optional(&["UNFINISHED", "WINDOW", "WORKER"]);
     }
 }
 
@@ -189,6 +173,7 @@ mod tests {
     };
 
     use super::*;
+    use crate::output::table::cells;
 
     #[test]
     fn who_is_busy_comes_first_and_says_for_whom_it_waits() {
@@ -218,7 +203,7 @@ mod tests {
         accept(&mut state, &Command::ReportThroughput { seen });
         let records = state.records().map(|(key, record)| (key.clone(), record.clone())).collect();
         let rows = busiest(&name("n"), &records);
-        let cells: Vec<String> = rows.iter().map(|row| row.cells().join(" ")).collect();
+        let cells: Vec<String> = rows.iter().map(|row| cells(row).join(" ")).collect();
         assert_eq!(
             cells,
             [

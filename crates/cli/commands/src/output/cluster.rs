@@ -5,9 +5,9 @@
 use serde::Serialize;
 
 use super::{
-    Column::{self, Left, Right},
-    Row,
-    quotas::percent,
+    Row, Table,
+    quotas::used_percent,
+    text::{dash_if_empty, or_dash, percent},
 };
 
 /// A coordinator's status as it reports it, or why it is unreachable.
@@ -91,38 +91,22 @@ impl StatusRow {
 }
 
 impl Row for StatusRow {
-    const COLUMNS: &'static [Column] = &[
-        Right("COORDINATOR"),
-        Left("ENDPOINT"),
-        Left("ROLE"),
-        Right("TERM"),
-        Right("LEADER"),
-        Right("LAST ENTRY"),
-        Right("APPLIED"),
-        Right("REVISION"),
-        Right("RECORDS"),
-        Left("STATE HASH"),
-        Left("VERSION"),
-        Right("QUOTA"),
-    ];
-    const SPARE: &'static [&'static str] = &["RECORDS", "TERM", "LAST ENTRY"];
-
-    fn cells(&self) -> Vec<String> {
-        let number = |number: Option<u64>| number.map_or_else(dash, |n| n.to_string());
-        vec![
-            number(self.member_id),
-            or_dash(&self.endpoint),
-            self.role.to_owned(),
-            number(self.term),
-            number(self.leader_id),
-            self.last_entry().unwrap_or_else(dash),
-            number(self.applied_index),
-            number(self.revision),
-            number(self.records),
-            self.state_hash.clone().unwrap_or_else(dash),
-            self.version.clone().unwrap_or_else(dash),
-            percent(self.store_used_bytes.unwrap_or(0), self.store_quota_bytes),
-        ]
+    fn columns(table: &mut Table<'_, Self>) {
+        table.right("COORDINATOR", |row| or_dash(row.member_id));
+        table.left("ENDPOINT", |row| dash_if_empty(&row.endpoint));
+        table.left("ROLE", |row| row.role);
+        table.right("TERM", |row| or_dash(row.term));
+        table.right("LEADER", |row| or_dash(row.leader_id));
+        table.right("LAST ENTRY", |row| or_dash(row.last_entry()));
+        table.right("APPLIED", |row| or_dash(row.applied_index));
+        table.right("REVISION", |row| or_dash(row.revision));
+        table.right("RECORDS", |row| or_dash(row.records));
+        table.left("STATE HASH", |row| or_dash(row.state_hash.as_ref()));
+        table.left("VERSION", |row| or_dash(row.version.as_ref()));
+        table.right("QUOTA", |row| {
+            used_percent(row.store_used_bytes.unwrap_or(0), row.store_quota_bytes)
+        });
+        table.optional(&["RECORDS", "TERM", "LAST ENTRY"]);
     }
 }
 
@@ -144,24 +128,14 @@ pub(crate) struct MemberRow {
 }
 
 impl Row for MemberRow {
-    const COLUMNS: &'static [Column] =
-        &[Right("COORDINATOR"), Left("CLIENTS"), Left("PEERS"), Left("STATE"), Left("LEADS")];
-
-    fn cells(&self) -> Vec<String> {
-        let word = |yes| if yes { "yes" } else { "no" }.to_owned();
-        vec![
-            self.member_id.to_string(),
-            or_dash(&self.client_address),
-            self.peer_address.clone(),
-            self.state.to_owned(),
-            word(self.leader),
-        ]
+    fn columns(table: &mut Table<'_, Self>) {
+        table.right("COORDINATOR", |row| row.member_id);
+        // An embedded coordinator may have no client address.
+        table.left("CLIENTS", |row| dash_if_empty(&row.client_address));
+        table.left("PEERS", |row| &row.peer_address);
+        table.left("STATE", |row| row.state);
+        table.left("LEADS", |row| if row.leader { "yes" } else { "no" });
     }
-}
-
-/// Returns a dash for an empty address. An embedded coordinator may have no client address.
-fn or_dash(address: &str) -> String {
-    if address.is_empty() { dash() } else { address.to_owned() }
 }
 
 /// The summary statistics of a network.
@@ -189,46 +163,30 @@ pub(crate) struct NetworkRow {
 
 impl NetworkRow {
     /// Formats the share of the traffic that crosses partitions, in percent.
-    fn cut_percent(&self) -> String {
-        let permille = u128::from(self.cut_rate) * 1_000 / u128::from(self.total_rate.max(1));
-        format!("{}.{}%", permille / 10, permille % 10)
+    pub(super) fn cut_percent(&self) -> String {
+        let ppm = u128::from(self.cut_rate) * 1_000_000 / u128::from(self.total_rate.max(1));
+        percent(u64::try_from(ppm).unwrap_or(u64::MAX))
     }
 }
 
 impl Row for NetworkRow {
-    const COLUMNS: &'static [Column] = &[
-        Left("NAME"),
-        Right("GENERATION"),
-        Right("PROCESSES"),
-        Right("PARTITIONS"),
-        Right("CONNECTIONS"),
-        Right("EDGES"),
-        Right("CUT"),
-        Left("STRATEGY"),
-    ];
-    const SPARE: &'static [&'static str] = &["GENERATION", "EDGES"];
-
-    fn cells(&self) -> Vec<String> {
-        vec![
-            self.name.clone(),
-            self.generation.to_string(),
-            self.processes.to_string(),
-            self.partitions.to_string(),
-            self.connections.to_string(),
-            self.edges.to_string(),
-            self.cut_percent(),
-            self.strategy.clone(),
-        ]
+    fn columns(table: &mut Table<'_, Self>) {
+        table.left("NAME", |row| &row.name);
+        table.right("GENERATION", |row| row.generation);
+        table.right("PROCESSES", |row| row.processes);
+        table.right("PARTITIONS", |row| row.partitions);
+        table.right("CONNECTIONS", |row| row.connections);
+        table.right("EDGES", |row| row.edges);
+        table.right("CUT", Self::cut_percent);
+        table.left("STRATEGY", |row| &row.strategy);
+        table.optional(&["GENERATION", "EDGES"]);
     }
-}
-
-fn dash() -> String {
-    "-".to_owned()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::output::table::cells;
 
     #[test]
     fn a_status_begins_with_exactly_the_fields_of_the_interface() {
@@ -255,7 +213,7 @@ mod tests {
         assert_eq!(json["member_id"], serde_json::Value::Null);
         assert_eq!(json["role"], "unreachable");
         assert_eq!(json["error"], "connection refused");
-        assert_eq!(row.cells()[..3], ["-", "127.0.0.1:1", "unreachable"]);
+        assert_eq!(cells(&row)[..3], ["-", "127.0.0.1:1", "unreachable"]);
     }
 
     #[test]
@@ -271,8 +229,8 @@ mod tests {
             total_rate: 3,
             strategy: "round-robin".into(),
         };
-        assert_eq!(row.cells()[6], "33.3%");
-        assert_eq!(NetworkRow { total_rate: 0, cut_rate: 0, ..row.clone() }.cells()[6], "0.0%");
+        assert_eq!(cells(&row)[6], "33.3%");
+        assert_eq!(cells(&NetworkRow { total_rate: 0, cut_rate: 0, ..row.clone() })[6], "0.0%");
         let json = serde_json::to_string(&row).unwrap();
         assert!(
             json.starts_with(r#"{"name":"net","generation":1,"processes":4,"partitions":2,"#),

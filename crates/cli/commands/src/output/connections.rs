@@ -4,16 +4,13 @@ use std::fmt::Write as _;
 
 use quorate_client::FoundConnection;
 use quorate_core::{
-    Connection,
+    Connection, ProcessEdge,
     streams::view::{Endpoint, Path},
 };
-use quorate_json::values::{ConnectionRow, EdgeRow, StatusRow};
+use quorate_json::values::{ConnectionRow, StatusRow};
 use serde::Serialize;
 
-use super::{
-    Column::{self, Left, Prose, Right},
-    Row, text,
-};
+use super::{Row, Table, text};
 
 /// A row of `connection list`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -50,6 +47,11 @@ impl PathRow {
         self.row.process_edges.is_empty()
     }
 
+    /// Returns its edges between processes, which only a network has.
+    fn edges(&self) -> Option<&[ProcessEdge]> {
+        (!self.is_of_sets()).then_some(&self.row.process_edges[..])
+    }
+
     /// Formats all details as human-readable text.
     pub(crate) fn text(&self) -> String {
         let mut text = text_of(&self.row);
@@ -68,35 +70,27 @@ impl PathRow {
 pub(crate) struct SetPathRow(pub(crate) PathRow);
 
 impl Row for SetPathRow {
-    const COLUMNS: &'static [Column] =
-        &[Left("ID"), Left("STATE"), Left("SENDER"), Left("RECEIVER"), Prose("ERROR")];
+    fn columns(table: &mut Table<'_, Self>) {
+        let worker = |end: &Option<Endpoint>| text::or_dash(end.as_ref().map(|end| &end.worker));
 
-    fn cells(&self) -> Vec<String> {
-        let PathRow { row, sender, receiver } = &self.0;
-        let worker =
-            |end: &Option<Endpoint>| text::or_dash(end.as_ref().map(|end| end.worker.as_str()));
-        let error = row.status.as_ref().and_then(|status| status.error.clone());
-        vec![
-            row.id.clone(),
-            text::or_dash(row.state),
-            worker(sender),
-            worker(receiver),
-            error.unwrap_or_default(),
-        ]
+        table.left("ID", |Self(path)| &path.row.id);
+        table.left("STATE", |Self(path)| text::or_dash(path.row.state));
+        table.left("SENDER", |Self(path)| worker(&path.sender));
+        table.left("RECEIVER", |Self(path)| worker(&path.receiver));
+        table.prose("ERROR", |Self(path)| {
+            path.row.status.as_ref().and_then(|status| status.error.as_deref()).unwrap_or_default()
+        });
     }
 }
 
 impl Row for PathRow {
-    const COLUMNS: &'static [Column] = ConnectionRow::COLUMNS;
-    const SPARE: &'static [&'static str] = ConnectionRow::SPARE;
-
-    fn cells(&self) -> Vec<String> {
-        let mut cells = self.row.cells();
-        if self.is_of_sets() {
-            // Only a network knows its processes and their traffic.
-            cells[2..].fill("-".to_owned());
-        }
-        cells
+    fn columns(table: &mut Table<'_, Self>) {
+        table.left("ID", |path| &path.row.id);
+        table.left("STATE", |path| text::or_dash(path.row.state));
+        table.right("EDGES", |path| text::or_dash(path.edges().map(<[_]>::len)));
+        table.right("BYTES/S", |path| text::or_dash(path.edges().map(total_rate)));
+        table.left("FIRST", |path| text::or_dash(path.edges().map(first_edges)));
+        table.optional(&["FIRST"]);
     }
 }
 
@@ -121,7 +115,7 @@ pub(crate) fn text_of(row: &ConnectionRow) -> String {
             let _ = write!(text, "\nlast error: {}", text::cell(error.as_bytes()));
         }
     }
-    for EdgeRow { from, to, rate } in &row.process_edges {
+    for ProcessEdge { from, to, rate } in &row.process_edges {
         let _ = write!(text, "\nedge: {from}->{to}, {rate} bytes/s");
     }
     for (name, value) in &row.policy {
@@ -130,30 +124,21 @@ pub(crate) fn text_of(row: &ConnectionRow) -> String {
     text
 }
 
-impl Row for ConnectionRow {
-    const COLUMNS: &'static [Column] =
-        &[Left("ID"), Left("STATE"), Right("EDGES"), Right("BYTES/S"), Left("FIRST")];
-    const SPARE: &'static [&'static str] = &["FIRST"];
+fn total_rate(edges: &[ProcessEdge]) -> u64 {
+    edges.iter().fold(0, |sum, edge| sum.saturating_add(edge.rate))
+}
 
-    fn cells(&self) -> Vec<String> {
-        let edges = self.process_edges.iter().map(|edge| format!("{}->{}", edge.from, edge.to));
-        let rate: u64 =
-            self.process_edges.iter().fold(0, |sum, edge| sum.saturating_add(edge.rate));
-        vec![
-            self.id.clone(),
-            text::or_dash(self.state),
-            self.edges.to_string(),
-            rate.to_string(),
-            text::shorten(&edges.collect::<Vec<_>>().join(" ")),
-        ]
-    }
+fn first_edges(edges: &[ProcessEdge]) -> String {
+    let edges: Vec<_> = edges.iter().map(|edge| format!("{}->{}", edge.from, edge.to)).collect();
+    text::shorten(&edges.join(" "))
 }
 
 #[cfg(test)]
 mod tests {
-    use quorate_json::values::StatusRow;
+    use quorate_core::fixtures::name;
 
     use super::*;
+    use crate::output::table::cells;
 
     fn connection() -> ConnectionRow {
         let status = StatusRow {
@@ -173,7 +158,7 @@ mod tests {
             to: "net/1".into(),
             edges: 1,
             state: Some("broken"),
-            process_edges: vec![EdgeRow { from: "p1".into(), to: "p2".into(), rate: 10 }],
+            process_edges: vec![ProcessEdge { from: name("p1"), to: name("p2"), rate: 10 }],
             status: Some(status),
             policy: [("attempts_max", 5)].into(),
         }
@@ -182,7 +167,8 @@ mod tests {
     #[test]
     fn a_connection_is_a_row_and_a_text() {
         let row = connection();
-        assert_eq!(row.cells(), ["net/0->net/1", "broken", "1", "10", "p1->p2"]);
+        let path = PathRow { row: row.clone(), sender: None, receiver: None };
+        assert_eq!(cells(&path), ["net/0->net/1", "broken", "1", "10", "p1->p2"]);
         assert_eq!(
             text_of(&row),
             "connection net/0->net/1: broken, since 1000 ms, retried at 3000 ms\n\

@@ -1,10 +1,12 @@
 //! The output of a list with `--watch`: a table followed by marked change lines, or one JSON object
 //! per line.
 
+use std::{collections::BTreeMap, slice};
+
 use quorate_core::Revision;
 use serde::Serialize;
 
-use super::{Column, Output, Row, table};
+use super::{Output, Row, Table, layout};
 
 /// The kind of change to a row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,10 +30,10 @@ impl Mark {
 }
 
 /// The columns and widths of a printed list, to which later change lines are aligned.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Shown {
-    columns: Vec<(usize, Column)>,
-    widths: Vec<usize>,
+    /// The width of each column that the list has, by title.
+    widths: BTreeMap<&'static str, usize>,
 }
 
 /// The JSON form of a row and its change. `op` is `list` for the rows of the initial list.
@@ -51,27 +53,12 @@ impl Shown {
         if output.is_json() {
             let line = |row| Line { op: "list", revision, created, row };
             rows.iter().try_for_each(|row| output.one("", &line(row)))?;
-            return Ok(Self::new::<R>(&[]));
+            return Ok(Self::default());
         }
         let table = output.table(rows);
         output.text(&table.to_string())?;
-        let mut shown = Self::new::<R>(&table.names().collect::<Vec<_>>());
-        rows.iter().for_each(|row| shown.widen(&shown.cells(row)));
-        Ok(shown)
-    }
-
-    fn new<R: Row>(names: &[&str]) -> Self {
-        let columns = R::COLUMNS.iter().copied().enumerate();
-        let is_remark = |at: usize| R::ENDS_WITH_REMARK && at + 1 == R::COLUMNS.len();
-        let columns: Vec<_> =
-            columns.filter(|(at, it)| names.contains(&it.name()) || is_remark(*at)).collect();
-        let widths = columns.iter().map(|(_, column)| column.name().len()).collect();
-        Self { columns, widths }
-    }
-
-    fn cells<R: Row>(&self, row: &R) -> Vec<String> {
-        let cells = row.cells();
-        self.columns.iter().map(|(index, _)| super::escape::line(&cells[*index])).collect()
+        let widths = table.shown().into_iter().map(|column| (column.title, column.natural_width()));
+        Ok(Self { widths: widths.collect() })
     }
 
     /// Prints the rows that changed at revision `at`.
@@ -94,42 +81,43 @@ impl Shown {
         Ok(())
     }
 
+    /// Formats a row in the columns of the list, and with its remark if it has one.
     fn line<R: Row>(&mut self, mark: Mark, at: Revision, row: &R) -> String {
-        let cells = self.cells(row);
-        self.widen(&cells);
-        let columns: Vec<_> = self.columns.iter().map(|(_, column)| *column).collect();
-        let row = table::line(&columns, &self.widths, cells.iter().map(String::as_str));
-        format!("{} {}  {row}\n", mark.sign(), at.get())
-    }
+        let table = Table::of(slice::from_ref(row)).wide();
+        let mut columns = table.shown();
+        columns.retain(|column| self.widths.contains_key(column.title) || table.is_remark(column));
 
-    fn widen(&mut self, cells: &[String]) {
-        for ((width, cell), (_, column)) in self.widths.iter_mut().zip(cells).zip(&self.columns) {
-            *width = column.width_for(cell).max(*width);
+        let mut widths = Vec::new();
+        for column in &columns {
+            let width = self.widths.entry(column.title).or_default();
+            *width = column.natural_width().max(*width);
+            widths.push(*width);
         }
+
+        let mut line = format!("{} {}  ", mark.sign(), at.get());
+        let cells = columns.iter().map(|column| column.cells[0].as_str());
+        layout::push_line(&mut line, &columns, &widths, cells);
+        line
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{
-        super::Column::{Left, Right},
-        *,
-    };
+    use super::*;
 
     #[derive(Serialize)]
     struct Named(&'static str, u32);
 
     impl Row for Named {
-        const COLUMNS: &'static [Column] = &[Left("NAME"), Right("N")];
-
-        fn cells(&self) -> Vec<String> {
-            vec![self.0.to_owned(), self.1.to_string()]
+        fn columns(table: &mut Table<'_, Self>) {
+            table.left("NAME", |row| row.0);
+            table.right("N", |row| row.1);
         }
     }
 
     #[test]
     fn lines_are_marked_and_aligned() {
-        let mut shown = Shown { widths: vec![4, 3], ..Shown::new::<Named>(&["NAME", "N"]) };
+        let mut shown = Shown { widths: [("NAME", 4), ("N", 3)].into() };
         assert_eq!(shown.line(Mark::New, Revision(7), &Named("a", 1)), "+ 7  a       1\n");
         assert_eq!(shown.line(Mark::Gone, Revision(8), &Named("longer", 2)), "- 8  longer    2\n");
         assert_eq!(shown.line(Mark::Changed, Revision(9), &Named("a", 3)), "~ 9  a         3\n");

@@ -4,10 +4,7 @@ use std::{cmp::Reverse, collections::BTreeMap, fmt::Write as _};
 
 use quorate_core::{Link, LinkId, LinkState, Name};
 
-use super::{
-    Column::{Left, Prose, Right},
-    Table, text,
-};
+use super::{Table, text};
 
 /// The most workers in the grid, and links in the list below it.
 const WORKERS_MAX: usize = 16;
@@ -93,11 +90,7 @@ pub(crate) fn matrix(links: &BTreeMap<LinkId, &Link>, lists_all: bool, now_ms: u
     let more =
         listed.split_off(if lists_all { listed.len() } else { LINKS_MAX.min(listed.len()) }).len();
     if !listed.is_empty() {
-        let _ = write!(
-            out,
-            "\n{}",
-            list(listed.iter().map(|(id, look)| (*id, links[*id], *look)), now_ms)
-        );
+        let _ = write!(out, "\n{}", list(&listed, links, now_ms));
     }
     if more > 0 {
         let _ = writeln!(out, "and {more} more that are not up; --all lists every link");
@@ -125,40 +118,30 @@ fn grid(workers: &[&Name], looks: &BTreeMap<&LinkId, Look>) -> String {
     out + "\n"
 }
 
-fn list<'a>(links: impl Iterator<Item = (&'a LinkId, &'a Link, Look)>, now_ms: u64) -> Table {
-    let mut table = Table::new(&[
-        Left("FROM"),
-        Left("TO"),
-        Left("STATE"),
-        Right("AGE"),
-        Right("CONNECTIONS"),
-        Prose("ERROR"),
-    ]);
-    for (id, link, look) in links {
-        let error = match (link.from.state, link.error()) {
-            (_, None) if look == Look::Flapping => format!("none now; {} breaks", link.breaks),
-            (_, None) => String::new(),
-            (LinkState::Broken, Some(error)) => error.to_owned(),
-            (_, Some(error)) => format!("the receiver reports: {error}"),
-        };
-        let mut state = look.mark_and_word().1.to_owned();
-        if look == Look::Broken && link.is_flapping(now_ms) {
-            state += ", flapping";
-        }
-        let age = age(now_ms.saturating_sub(link.since_ms));
-        table.push(vec![
-            id.from.to_string(),
-            id.to.to_string(),
-            state,
-            age,
-            match (link.connections, link.carries_sets) {
-                (0, true) => "of sets".to_owned(),
-                (count, _) => count.to_string(),
-            },
-            error,
-        ]);
+fn list(listed: &[(&LinkId, Look)], links: &BTreeMap<LinkId, &Link>, now_ms: u64) -> String {
+    let mut table = Table::new(listed);
+    table.left("FROM", |(id, _)| &id.from);
+    table.left("TO", |(id, _)| &id.to);
+    table.left("STATE", |(id, look)| match look {
+        Look::Broken if links[*id].is_flapping(now_ms) => "broken, flapping",
+        _ => look.mark_and_word().1,
+    });
+    table.right("AGE", |(id, _)| age(now_ms.saturating_sub(links[*id].since_ms)));
+    table.right("CONNECTIONS", |(id, _)| match links[*id].connections {
+        0 if links[*id].carries_sets => "of sets".to_owned(),
+        count => count.to_string(),
+    });
+    table.prose("ERROR", |(id, look)| error(links[*id], *look));
+    table.to_string()
+}
+
+fn error(link: &Link, look: Look) -> String {
+    match (link.from.state, link.error()) {
+        (_, None) if look == Look::Flapping => format!("none now; {} breaks", link.breaks),
+        (_, None) => String::new(),
+        (LinkState::Broken, Some(error)) => error.to_owned(),
+        (_, Some(error)) => format!("the receiver reports: {error}"),
     }
-    table
 }
 
 fn age(ms: u64) -> String {

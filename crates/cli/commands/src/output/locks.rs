@@ -9,13 +9,7 @@ use quorate_core::SessionId;
 use quorate_proto::v1;
 use serde::Serialize;
 
-use super::{
-    Column::{self, Left, Right, Text},
-    Row,
-    pools::time_since,
-    text,
-    views::words,
-};
+use super::{Row, Table, pools::time_since, text, views::words};
 
 /// A session that holds a lock, or waits for it. What is unknown is null.
 #[derive(Debug, Serialize)]
@@ -80,28 +74,16 @@ fn field(name: &str, bytes: &[u8]) -> (String, String) {
 }
 
 impl Row for ContenderRow {
-    const COLUMNS: &'static [Column] = &[
-        Left("LOCK"),
-        Left("STATE"),
-        Right("QUEUED"),
-        Left("SESSION"),
-        Right("TOKEN"),
-        Text("CLIENT"),
-    ];
-    const SPARE: &'static [&'static str] = &["TOKEN"];
-
-    fn cells(&self) -> Vec<String> {
-        let state = match self.position {
+    fn columns(table: &mut Table<'_, Self>) {
+        table.left("LOCK", |row| &row.lock_cell);
+        table.left("STATE", |row| match row.position {
             0 => "holds".to_owned(),
             position => format!("waits #{position}"),
-        };
-        vec![
-            self.lock_cell.clone(),
-            state,
-            text::or_dash(self.queued_ms.map(time_since).as_deref()),
-            text::or_dash(self.session.as_deref()),
-            self.token.to_string(),
-            self.client(),
-        ]
+        });
+        table.right("QUEUED", |row| text::or_dash(row.queued_ms.map(time_since)));
+        table.left("SESSION", |row| text::or_dash(row.session.as_ref()));
+        table.right("TOKEN", |row| row.token);
+        table.text("CLIENT", Self::client);
+        table.optional(&["TOKEN"]);
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Results are human-readable tables or JSON lines. Each write holds the lock of standard output,
 //! so concurrent writes do not interleave. The submodules are pure: they format values, and must
-//! not know clients or commands.
+//! not know clients or commands. A [`Row`] is both: serde gives its JSON, and [`Row::columns`] its table.
 //!
 //! Invariant: human-readable text passes through [`escape`]. JSON, files and raw values are byte-exact.
 
@@ -17,10 +17,10 @@ pub(crate) mod events;
 pub(crate) mod failover;
 pub(crate) mod followed;
 pub(crate) mod graph;
+mod layout;
 pub(crate) mod links;
 pub(crate) mod locks;
 pub(crate) mod notices;
-pub(crate) mod observed;
 pub(crate) mod plan;
 pub(crate) mod policies;
 pub(crate) mod pools;
@@ -43,7 +43,7 @@ use clap::ValueEnum;
 use nix::sys::signal::{SigSet, SigmaskHow, Signal};
 use serde::Serialize;
 
-pub(crate) use self::table::Table;
+pub(crate) use self::table::{Row, Table};
 
 // The variants have plain comments, because clap would list doc comments in every command's help.
 /// How results look.
@@ -62,7 +62,7 @@ pub(crate) enum Format {
 pub(crate) struct Output {
     /// The format selected by `--output`.
     pub(crate) format: Format,
-    /// Whether tables may be wider than [`table::WIDTH`].
+    /// Whether tables may be as wide as their contents.
     pub(crate) wide: bool,
 }
 
@@ -80,24 +80,14 @@ impl Output {
         }
     }
 
-    /// Starts a table, which has no width limit if `wide` is set.
-    fn empty_table(self, columns: &'static [Column]) -> Table {
-        let table = Table::new(columns);
-        if self.wide { table.wide() } else { table }
+    /// Builds the table for `rows`, with the columns that they declare.
+    pub(crate) fn table<R: Row>(self, rows: &[R]) -> Table<'_, R> {
+        self.sized(Table::of(rows))
     }
 
-    /// Builds the table for `rows`. Unless `wide` is set, optional columns are dropped to fit.
-    pub(crate) fn table<R: Row>(self, rows: &[R]) -> Table {
-        let rows: Vec<_> = rows.iter().map(Row::cells).collect();
-        let has_remark = |cells: &Vec<String>| cells.last().is_some_and(|it| !it.is_empty());
-        let is_hidden = R::ENDS_WITH_REMARK && !rows.iter().any(has_remark);
-        let shown = R::COLUMNS.len() - usize::from(is_hidden);
-        let mut table = Table::new(&R::COLUMNS[..shown]);
-        for mut cells in rows {
-            cells.truncate(shown);
-            table.push(cells);
-        }
-        if self.wide { table.wide() } else { table.drop_optional(R::SPARE) }
+    /// Removes the width limit of a table if `wide` is set.
+    fn sized<R>(self, table: Table<'_, R>) -> Table<'_, R> {
+        if self.wide { table.wide() } else { table }
     }
 
     /// Writes one result: `line`, with line breaks escaped, or `row` as JSON.
@@ -164,34 +154,6 @@ pub(crate) fn without_terminal_stop<T>(action: impl FnOnce() -> T) -> T {
         let _ = before.thread_set_mask();
     }
     result
-}
-
-/// A result that is printed as a table row or as a JSON object.
-pub(crate) trait Row: Serialize {
-    /// The columns of the table.
-    const COLUMNS: &'static [Column];
-    /// The optional columns, in the order in which they are dropped if the table is too wide.
-    const SPARE: &'static [&'static str] = &[];
-    /// Whether the last column is shown only if it has text in some row.
-    const ENDS_WITH_REMARK: bool = false;
-
-    /// Returns one cell per column.
-    fn cells(&self) -> Vec<String>;
-}
-
-/// A column of a table.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Column {
-    /// Left-aligned.
-    Left(&'static str),
-    /// The id of a partition, left-aligned. A very long one shifts only its own row.
-    Id(&'static str),
-    /// Right-aligned, for numbers.
-    Right(&'static str),
-    /// Text that is wrapped if the table is too wide.
-    Text(&'static str),
-    /// Sentences. As the last column, they move below their row if too little width remains.
-    Prose(&'static str),
 }
 
 /// Serializes each row as one line of JSON.

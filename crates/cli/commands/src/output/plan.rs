@@ -2,7 +2,7 @@
 //!
 //! The names of the JSON fields are an interface: fields are added, never renamed.
 
-use std::{collections::BTreeMap, fmt::Write as _};
+use std::collections::BTreeMap;
 
 use quorate_core::{
     Name, NetworkSpec, PartitionId, ProcessEdge,
@@ -11,42 +11,22 @@ use quorate_core::{
         Obstacle, Plan, ProcessMove, Standing, Verdict,
     },
 };
-use quorate_json::values::amounts;
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::{
-    Column::{self, Left, Prose, Right},
     Output, Table,
     cluster::NetworkRow,
     graph::Places,
     policies::HoldRow,
     quotas::size,
-    records::percent,
-    text,
+    text::{or_dash, percent},
 };
 
 /// Maximum number of moves shown as text; JSON has all.
 const MOVES_SHOWN: usize = 50;
 /// The longest bar, in characters.
 const BAR: u64 = 24;
-
-const LAYOUT: &[Column] =
-    &[Left("PARTITION"), Right("PROCESSES"), Right("LOAD NOW"), Right("LOAD AFTER"), Left("")];
-const PROCESS_MOVES: &[Column] =
-    &[Left("PROCESS"), Left("FROM"), Left("TO"), Right("TRAFFIC"), Prose("WHY")];
-const MOVES: &[Column] =
-    &[Right("STEP"), Left("PARTITION"), Left("FROM"), Left("TO"), Right("TRAFFIC"), Prose("WHY")];
-const REJECTED: &[Column] = &[Left("CANNOT PLACE"), Prose("WHY")];
-const WORKERS: &[Column] = &[
-    Left("WORKER"),
-    Right("PARTITIONS NOW"),
-    Right("AFTER"),
-    Right("LOAD NOW"),
-    Right("LOAD AFTER"),
-    Left(""),
-];
-const OTHERS: &[Column] =
-    &[Left("OTHER WORKER"), Right("LOAD THERE"), Right("TRAFFIC"), Prose("WHY NOT")];
 
 /// Draws a bar whose length is proportional to the load's share of `largest`.
 fn bar(load_ppm: u64, largest: u64) -> String {
@@ -60,29 +40,19 @@ pub(crate) fn network_text(plan: &NetworkPlan, output: Output) -> String {
     let mut out = layout_text(before, after);
     if let Some(GranularityLimit { process, share_ppm }) = &after.limited {
         let share = percent(*share_ppm);
-        writeln!(
-            out,
-            "\nLoads cannot be equal: process {process} alone is {share} of an average partition."
-        )
-        .expect("a String takes everything");
+        out += &format!(
+            "\nLoads cannot be equal: process {process} alone is {share} of an average partition.\n"
+        );
     }
     // In a new network every process is new, so no moves are listed.
-    let moves: Vec<&ProcessMove> = match before.partitions.is_empty() {
-        true => Vec::new(),
-        false => moves.iter().collect(),
-    };
-    if !moves.is_empty() {
-        let mut table = output.empty_table(PROCESS_MOVES);
-        for one in moves.iter().take(MOVES_SHOWN) {
-            table.push(vec![
-                one.process.to_string(),
-                one.from.as_ref().map_or_else(|| "-".to_owned(), ToString::to_string),
-                one.to.to_string(),
-                traffic_change(one.gain),
-                one.reason.to_string(),
-            ]);
-        }
-        write!(out, "\n{table}{}", more(moves.len())).expect("a String takes everything");
+    if !before.partitions.is_empty() && !moves.is_empty() {
+        let mut table = output.sized(Table::new(first(moves)));
+        table.left("PROCESS", |one| &one.process);
+        table.left("FROM", |one| or_dash(one.from.as_ref()));
+        table.left("TO", |one| &one.to);
+        table.right("TRAFFIC", |one| traffic_change(one.gain));
+        table.prose("WHY", |one| &one.reason);
+        out += &format!("\n{table}{}", more(moves.len()));
     }
     out.push('\n');
     out.push_str(&plan_text(placement, output));
@@ -92,18 +62,20 @@ pub(crate) fn network_text(plan: &NetworkPlan, output: Output) -> String {
 fn layout_text(before: &Layout, after: &Layout) -> String {
     let largest = after.partitions.iter().map(|it| it.load_ppm).max().unwrap_or(0);
     let before: BTreeMap<_, _> = before.partitions.iter().map(|it| (&it.id, it)).collect();
-    let mut table = Table::new(LAYOUT);
-    for partition in &after.partitions {
-        let was = before.get(&partition.id);
-        table.push(vec![
-            partition.id.to_string(),
-            partition.processes.len().to_string(),
-            was.map_or_else(|| "-".to_owned(), |was| percent(was.load_ppm)),
-            percent(partition.load_ppm),
-            bar(partition.load_ppm, largest),
-        ]);
-    }
+    let mut table = Table::new(&after.partitions);
+    table.left("PARTITION", |partition| &partition.id);
+    table.right("PROCESSES", |partition| partition.processes.len());
+    table.right("LOAD NOW", |partition| {
+        or_dash(before.get(&partition.id).map(|now| percent(now.load_ppm)))
+    });
+    table.right("LOAD AFTER", |partition| percent(partition.load_ppm));
+    table.left("", |partition| bar(partition.load_ppm, largest));
     table.to_string()
+}
+
+/// Returns the rows that the text shows. [`more`] counts the others.
+fn first<R>(rows: &[R]) -> &[R] {
+    &rows[..rows.len().min(MOVES_SHOWN)]
 }
 
 fn more(count: usize) -> String {
@@ -124,51 +96,43 @@ pub(crate) fn plan_text(plan: &Plan, output: Output) -> String {
         out.push_str("No partition needs to move.\n");
     }
     if !moves.is_empty() {
-        let mut table = output.empty_table(MOVES);
-        for (wave, one) in moves.iter().take(MOVES_SHOWN) {
-            table.push(vec![
-                wave.to_string(),
-                one.partition.to_string(),
-                text::or_dash(one.from.as_ref().map(|name| name.as_str())),
-                one.to.to_string(),
-                traffic_change(one.gain),
-                why(one),
-            ]);
-        }
-        write!(out, "{table}{}", more(moves.len())).expect("a String takes everything");
+        let mut table = output.sized(Table::new(first(&moves)));
+        table.right("STEP", |(wave, _)| wave);
+        table.left("PARTITION", |(_, one)| &one.partition);
+        table.left("FROM", |(_, one)| or_dash(one.from.as_ref()));
+        table.left("TO", |(_, one)| &one.to);
+        table.right("TRAFFIC", |(_, one)| traffic_change(one.gain));
+        table.prose("WHY", |(_, one)| why(one));
+        out += &format!("{table}{}", more(moves.len()));
     }
     if !plan.rejected.is_empty() {
-        let mut table = output.empty_table(REJECTED);
-        for rejected in plan.rejected.iter().take(MOVES_SHOWN) {
-            table.push(vec![rejected.partition.to_string(), rejected.blocked.to_string()]);
-        }
+        let mut table = output.sized(Table::new(first(&plan.rejected)));
+        table.left("CANNOT PLACE", |rejected| &rejected.partition);
+        table.prose("WHY", |rejected| &rejected.blocked);
         let gap = if moves.is_empty() { "" } else { "\n" };
-        write!(out, "{gap}{table}{}", more(plan.rejected.len()))
-            .expect("a String takes everything");
+        out += &format!("{gap}{table}{}", more(plan.rejected.len()));
     }
     if !plan.after.workers.is_empty() {
-        write!(out, "\n{}", workers_text(&plan.before, &plan.after))
-            .expect("a String takes everything");
+        out += &format!("\n{}", workers_text(&plan.before, &plan.after));
     }
     out
 }
 
-fn workers_text(before: &Standing, after: &Standing) -> Table {
+fn workers_text(before: &Standing, after: &Standing) -> String {
     let largest = after.workers.iter().map(|it| it.load_ppm).max().unwrap_or(0);
     let before: BTreeMap<_, _> = before.workers.iter().map(|it| (&it.worker, it)).collect();
-    let mut table = Table::new(WORKERS);
-    for then in &after.workers {
-        let now = before.get(&then.worker);
-        table.push(vec![
-            then.worker.to_string(),
-            now.map_or_else(|| "-".to_owned(), |now| now.partitions.to_string()),
-            then.partitions.to_string(),
-            now.map_or_else(|| "-".to_owned(), |now| percent(now.load_ppm)),
-            percent(then.load_ppm),
-            bar(then.load_ppm, largest),
-        ]);
-    }
-    table
+    let mut table = Table::new(&after.workers);
+    table.left("WORKER", |then| &then.worker);
+    table.right("PARTITIONS NOW", |then| {
+        or_dash(before.get(&then.worker).map(|now| now.partitions))
+    });
+    table.right("AFTER", |then| then.partitions);
+    table.right("LOAD NOW", |then| {
+        or_dash(before.get(&then.worker).map(|now| percent(now.load_ppm)))
+    });
+    table.right("LOAD AFTER", |then| percent(then.load_ppm));
+    table.left("", |then| bar(then.load_ppm, largest));
+    table.to_string()
 }
 
 /// Formats the explanation of a partition's placement as text: its reason, and then the details.
@@ -187,33 +151,22 @@ pub(crate) fn explanation_text(
     };
     let mut out = format!("Partition {partition} {place}{why}.\n");
     if let Some(left_ms) = reason.as_ref().and_then(|reason| reason.left_ms) {
-        writeln!(out, "That lasts at most {} s more.", left_ms.div_ceil(1_000))
-            .expect("a String takes everything");
+        out += &format!("That lasts at most {} s more.\n", left_ms.div_ceil(1_000));
     }
     if let Some(worker) = worker {
-        writeln!(
-            out,
-            "Cross-worker traffic: {}. Load of worker {worker}: {} of its fair share.",
+        out += &format!(
+            "Cross-worker traffic: {}. Load of worker {worker}: {} of its fair share.\n",
             byte_rate(*traffic),
             percent(*load_ppm)
-        )
-        .expect("a String takes everything");
+        );
     }
     if !others.is_empty() {
-        let mut table = Table::new(OTHERS);
         let need = match owner {
             None => Need::Owner,
             Some(_) if load_ppm > fair_ppm => Need::Relief,
             Some(_) => Need::Nothing,
         };
-        for other in others {
-            let mut cells = other_cells(other, need);
-            if let Some(text) = holds.iter().find_map(|it| it.link_to(other.worker.as_str())) {
-                text.clone_into(&mut cells[3]);
-            }
-            table.push(cells);
-        }
-        write!(out, "\n{table}").expect("a String takes everything");
+        out += &format!("\n{}", others_text(others, need, holds));
     }
     out
 }
@@ -227,16 +180,32 @@ enum Need {
     Nothing,
 }
 
+fn others_text(others: &[Alternative], need: Need, holds: &[HoldRow]) -> String {
+    let mut table = Table::new(others);
+    table.left("OTHER WORKER", |other| &other.worker);
+    table.right("LOAD THERE", |other| match other.verdict {
+        Verdict::Possible { load_ppm, .. } => percent(load_ppm),
+        Verdict::Blocked(_) => "-".to_owned(),
+    });
+    table.right("TRAFFIC", |other| match other.verdict {
+        Verdict::Possible { traffic: traffic @ ..0, .. } => format!("-{}", byte_rate(traffic)),
+        Verdict::Possible { traffic, .. } => format!("+{}", byte_rate(traffic)),
+        Verdict::Blocked(_) => "-".to_owned(),
+    });
+    table.prose("WHY NOT", |other| {
+        let link = holds.iter().find_map(|hold| hold.link_to(other.worker.as_str()));
+        link.map_or_else(|| why_not(&other.verdict, need), str::to_owned)
+    });
+    table.to_string()
+}
+
 /// States only facts about the worker. What holds the partition back is its reason.
-fn other_cells(other: &Alternative, need: Need) -> Vec<String> {
-    let worker = other.worker.to_string();
-    match &other.verdict {
-        Verdict::Blocked(blocked) => {
-            vec![worker, "-".into(), "-".into(), blocked.to_string()]
-        }
+fn why_not(verdict: &Verdict, need: Need) -> String {
+    match verdict {
+        Verdict::Blocked(blocked) => blocked.to_string(),
         Verdict::Possible { traffic, load_ppm, over_ppm } => {
             let rate = byte_rate(*traffic);
-            let why = match (*over_ppm, *traffic) {
+            match (*over_ppm, *traffic) {
                 _ if need == Need::Owner => "the worker has room".to_owned(),
                 (1.., _) => format!(
                     "its load would exceed the balancer's limit of {}",
@@ -246,14 +215,11 @@ fn other_cells(other: &Alternative, need: Need) -> Vec<String> {
                 (0, 0) if need == Need::Relief => "the worker has room".to_owned(),
                 (0, 0) => "no gain: cross-worker traffic would stay the same".to_owned(),
                 (0, _) => format!("the worker has room, and would save {rate} between workers"),
-            };
-            let sign = if *traffic < 0 { '-' } else { '+' };
-            vec![worker, percent(*load_ppm), format!("{sign}{rate}"), why]
+            }
         }
     }
 }
 
-/// The magnitude of a rate in bytes per second, such as `1.5 MiB/s`.
 /// Formats a gain as the change of the traffic.
 fn traffic_change(gain: i64) -> String {
     match gain {
@@ -263,6 +229,7 @@ fn traffic_change(gain: i64) -> String {
     }
 }
 
+/// Formats the magnitude of a rate in bytes per second, such as `1.5 MiB/s`.
 fn byte_rate(rate: i64) -> String {
     format!("{}/s", size(rate.unsigned_abs()))
 }
@@ -282,8 +249,8 @@ fn layout_json(layout: &Layout) -> Value {
     let partition = |it: &quorate_core::registry::plan::PartitionLayout| {
         json!({
             "id": it.id.to_string(),
-            "processes": it.processes.iter().map(ToString::to_string).collect::<Vec<_>>(),
-            "demand": amounts(&it.demand),
+            "processes": it.processes,
+            "demand": it.demand,
             "load_ppm": it.load_ppm,
         })
     };
@@ -399,25 +366,22 @@ pub(crate) fn explanation_json(explained: &Explanation) -> Value {
     })
 }
 
-const PARTITIONS: &[Column] = &[
-    Left("PARTITION"),
-    Right("PROCESSES"),
-    Right("LOAD"),
-    Right("INSIDE"),
-    Right("ACROSS"),
-    Left("HEAVIEST EDGE ACROSS"),
-];
-
 /// The internal and cross-partition traffic of one partition.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Default, Serialize)]
 struct Exchange<'a> {
+    id: String,
     processes: usize,
-    inside: u64,
-    across: u64,
+    load_ppm: u64,
+    inside_rate: u64,
+    across_rate: u64,
     heaviest: Option<&'a ProcessEdge>,
 }
 
-fn exchanges<'a>(spec: &'a NetworkSpec, places: &Places) -> BTreeMap<u32, Exchange<'a>> {
+fn exchanges<'a>(
+    spec: &'a NetworkSpec,
+    places: &Places,
+    loads: &[(PartitionId, u64)],
+) -> Vec<Exchange<'a>> {
     let mut all: BTreeMap<u32, Exchange<'a>> = BTreeMap::new();
     places.values().for_each(|at| all.entry(*at).or_default().processes += 1);
     for edge in &spec.connections {
@@ -426,57 +390,51 @@ fn exchanges<'a>(spec: &'a NetworkSpec, places: &Places) -> BTreeMap<u32, Exchan
         };
         if from == to {
             let one = all.entry(*from).or_default();
-            one.inside = one.inside.saturating_add(edge.rate);
+            one.inside_rate = one.inside_rate.saturating_add(edge.rate);
             continue;
         }
         for end in [from, to] {
             let one = all.entry(*end).or_default();
-            one.across = one.across.saturating_add(edge.rate);
+            one.across_rate = one.across_rate.saturating_add(edge.rate);
             if one.heaviest.is_none_or(|other| other.rate < edge.rate) {
                 one.heaviest = Some(edge);
             }
         }
     }
-    all
+
+    let mut rows = Vec::new();
+    for (id, load_ppm) in loads {
+        let traffic = all.remove(&id.index()).unwrap_or_default();
+        rows.push(Exchange { id: id.to_string(), load_ppm: *load_ppm, ..traffic });
+    }
+    rows
 }
 
 /// Formats a network's partitioning as text, with each partition's internal and cross-partition
 /// traffic.
 pub(crate) fn network_explained_text(
-    row: &NetworkRow,
+    network: &NetworkRow,
     spec: &NetworkSpec,
     places: &Places,
     loads: &[(PartitionId, u64)],
 ) -> String {
-    let across = u128::from(row.cut_rate) * 1_000_000 / u128::from(row.total_rate.max(1));
-    let across = u64::try_from(across).unwrap_or(u64::MAX);
-    let mut out = format!(
-        "Network {}, generation {}: {} processes in {} partitions by strategy {}; {} of the traffic \
-         goes across.\n\n",
-        row.name,
-        row.generation,
-        row.processes,
-        row.partitions,
-        row.strategy,
-        percent(across)
-    );
-    let all = exchanges(spec, places);
-    let mut table = Table::new(PARTITIONS);
-    for (id, load) in loads {
-        let one = all.get(&id.index()).cloned().unwrap_or_default();
-        let heaviest =
-            one.heaviest.map(|edge| format!("{} -> {} {}", edge.from, edge.to, edge.rate));
-        table.push(vec![
-            id.to_string(),
-            one.processes.to_string(),
-            percent(*load),
-            one.inside.to_string(),
-            one.across.to_string(),
-            text::or_dash(heaviest.as_deref()),
-        ]);
-    }
-    write!(out, "{table}").expect("a String takes everything");
-    out
+    let rows = exchanges(spec, places, loads);
+    let mut table = Table::new(&rows);
+    table.left("PARTITION", |row| &row.id);
+    table.right("PROCESSES", |row| row.processes);
+    table.right("LOAD", |row| percent(row.load_ppm));
+    table.right("INSIDE", |row| row.inside_rate);
+    table.right("ACROSS", |row| row.across_rate);
+    table.left("HEAVIEST EDGE ACROSS", |row| {
+        or_dash(row.heaviest.map(|edge| format!("{} -> {} {}", edge.from, edge.to, edge.rate)))
+    });
+
+    let NetworkRow { name, generation, processes, partitions, strategy, .. } = network;
+    format!(
+        "Network {name}, generation {generation}: {processes} processes in {partitions} partitions by \
+         strategy {strategy}; {} of the traffic goes across.\n\n{table}",
+        network.cut_percent()
+    )
 }
 
 /// Converts a network's partitioning to JSON.
@@ -485,16 +443,7 @@ pub(crate) fn network_explained_json(
     places: &Places,
     loads: &[(PartitionId, u64)],
 ) -> Value {
-    let all = exchanges(spec, places);
-    let partition = |(id, load): &(PartitionId, u64)| {
-        let one = all.get(&id.index()).cloned().unwrap_or_default();
-        let edge = |edge: &ProcessEdge| json!({ "from": edge.from.to_string(), "to": edge.to.to_string(), "rate": edge.rate });
-        json!({
-            "id": id.to_string(), "processes": one.processes, "load_ppm": load,
-            "inside_rate": one.inside, "across_rate": one.across, "heaviest": one.heaviest.map(edge),
-        })
-    };
-    json!({ "explained": loads.iter().map(partition).collect::<Vec<_>>() })
+    json!({ "explained": exchanges(spec, places, loads) })
 }
 
 #[cfg(test)]

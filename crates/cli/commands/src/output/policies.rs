@@ -5,10 +5,7 @@ use std::fmt::Write as _;
 use quorate_client::registry::policies::Hold;
 use serde::Serialize;
 
-use super::{
-    Column::{self, Id, Left, Prose, Right},
-    Row, text,
-};
+use super::{Row, Table, text};
 
 /// The most holds that are appended to another command's text.
 const LISTED_MAX: usize = 20;
@@ -32,6 +29,10 @@ impl HoldRow {
     pub(super) fn link_to(&self, worker: &str) -> Option<&str> {
         (self.policy == "link" && self.worker.as_deref() == Some(worker)).then_some(&self.text)
     }
+
+    fn left(&self) -> Option<String> {
+        self.left_ms.map(|ms| format!("{} s", ms.div_ceil(1_000)))
+    }
 }
 
 impl From<&Hold> for HoldRow {
@@ -46,23 +47,12 @@ impl From<&Hold> for HoldRow {
     }
 }
 
-impl HoldRow {
-    fn left(&self) -> Option<String> {
-        self.left_ms.map(|ms| format!("{} s", ms.div_ceil(1_000)))
-    }
-}
-
 impl Row for HoldRow {
-    const COLUMNS: &'static [Column] =
-        &[Id("PARTITION"), Left("POLICY"), Right("ENDS IN"), Prose("WHY")];
-
-    fn cells(&self) -> Vec<String> {
-        vec![
-            text::id(&self.partition),
-            self.policy.clone(),
-            text::or_dash(self.left().as_deref()),
-            self.text.clone(),
-        ]
+    fn columns(table: &mut Table<'_, Self>) {
+        table.id("PARTITION", |row| text::id(&row.partition));
+        table.left("POLICY", |row| &row.policy);
+        table.right("ENDS IN", |row| text::or_dash(row.left()));
+        table.prose("WHY", |row| &row.text);
     }
 }
 
@@ -85,9 +75,7 @@ pub(crate) struct CordonRow {
 }
 
 impl Row for CordonRow {
-    const COLUMNS: &'static [Column] = &[Left("NAME")];
-
-    fn cells(&self) -> Vec<String> {
-        vec![self.name.clone()]
+    fn columns(table: &mut Table<'_, Self>) {
+        table.left("NAME", |row| &row.name);
     }
 }

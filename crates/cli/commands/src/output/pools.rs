@@ -4,28 +4,25 @@ use std::time::{Duration, SystemTime};
 
 use quorate_client::{FoundPool, allocations::leases::Waiting};
 use quorate_core::{
-    Allocation, AllocationStatus, Job, Name, PoolUnits, internal::lease::Units,
-    streams::view::Grant,
+    Allocation, AllocationStatus, Name, internal::lease::Units, streams::view::Grant,
 };
-use quorate_json::values::{AllocationRow, PoolRow, PoolUse, TenantUse, amounts};
+use quorate_json::values::{GrantRow, PoolSummaryRow, PoolUse, TenantUse};
 use serde::Serialize;
 
 use super::{
-    Column::{self, Left, Right, Text},
-    Row,
-    records::demand,
-    text,
+    Row, Table,
+    text::{self, amounts},
     views::words,
 };
 
 /// How the label of a session starts that only repeats its job.
 pub(crate) const JOB_LABEL: &str = "pool run ";
 
-/// Builds the row of a pool with its usage.
-fn pool_row(found: &FoundPool) -> PoolRow {
+/// Builds the row of a pool with its usage and its named units.
+pub(crate) fn pool_row(found: &FoundPool, units: Units) -> PoolSummaryRow {
     let tenants = found.tenants.iter().map(|tenant| {
-        let (granted, allocations) = (tenant.granted.clone(), tenant.allocations);
-        (tenant.name.clone(), TenantUse { granted, allocations })
+        let in_use = TenantUse { granted: tenant.granted.clone(), allocations: tenant.allocations };
+        (tenant.name.clone(), in_use)
     });
     let in_use = PoolUse {
         granted: found.granted.clone(),
@@ -33,67 +30,31 @@ fn pool_row(found: &FoundPool) -> PoolRow {
         waiting: found.waiting,
         tenants: tenants.collect(),
     };
-    PoolRow::new(&found.name, &found.pool.value, &in_use)
+    let row = PoolSummaryRow::new(found.name.as_str(), &found.pool.value, &in_use);
+    PoolSummaryRow { units: Some(units), ..row }
 }
 
-impl Row for PoolRow {
-    const COLUMNS: &'static [Column] = &[
-        Left("NAME"),
-        Right("ALLOCATIONS"),
-        Right("WAITING"),
-        Text("CAPACITY"),
-        Text("GRANTED"),
-        Text("TENANTS"),
-    ];
-    const SPARE: &'static [&'static str] = &["TENANTS"];
-
-    fn cells(&self) -> Vec<String> {
-        let tenants: Vec<_> = self.tenants.iter().map(|tenant| tenant.name.as_str()).collect();
-        let tenants = tenants.join(" ");
-        vec![
-            self.name.clone(),
-            self.grants.to_string(),
-            self.waiting.to_string(),
-            demand(&self.capacity),
-            demand(&self.granted),
-            text::or_dash(Some(tenants.as_str()).filter(|tenants| !tenants.is_empty())),
-        ]
+impl Row for PoolSummaryRow {
+    fn columns(table: &mut Table<'_, Self>) {
+        table.left("NAME", |row| &row.pool.name);
+        table.right("ALLOCATIONS", |row| row.grants);
+        table.right("WAITING", |row| row.waiting);
+        table.text("CAPACITY", |row| amounts(&row.pool.capacity));
+        table.text("GRANTED", |row| amounts(&row.granted));
+        table.text("TENANTS", |row| {
+            let names: Vec<_> =
+                row.pool.tenants.iter().map(|tenant| tenant.name.as_str()).collect();
+            text::dash_if_empty(&names.join(" "))
+        });
+        table.text("UNITS", |row| row.units.as_ref().map(units).unwrap_or_default());
+        table.optional(&["TENANTS"]);
+        table.remark("UNITS");
     }
 }
 
 /// Summarizes an allocation's state, tenant and amount.
 pub(crate) fn allocation_summary(allocation: &Allocation) -> String {
-    format!(
-        "{} {} {}",
-        allocation.state.as_str(),
-        allocation.tenant,
-        demand(&amounts(&allocation.amount))
-    )
-}
-
-impl Row for AllocationRow {
-    const COLUMNS: &'static [Column] = &[
-        Left("ID"),
-        Left("STATE"),
-        Left("TENANT"),
-        Left("OWNER"),
-        Left("TOKEN"),
-        Right("PRIORITY"),
-        Text("AMOUNT"),
-    ];
-    const SPARE: &'static [&'static str] = &["PRIORITY", "TOKEN"];
-
-    fn cells(&self) -> Vec<String> {
-        vec![
-            self.id.clone(),
-            self.state.to_owned(),
-            self.tenant.clone(),
-            if self.required { format!("{} (required)", self.owner) } else { self.owner.clone() },
-            text::token(self.epoch.as_deref()),
-            self.priority.to_string(),
-            demand(&self.amount),
-        ]
-    }
+    format!("{} {} {}", allocation.state.as_str(), allocation.tenant, amounts(&allocation.amount))
 }
 
 /// Formats units: `gpu=[0,1]`.
@@ -102,78 +63,20 @@ pub(super) fn units(units: &Units) -> String {
     lists.collect::<Vec<_>>().join(",")
 }
 
-/// A pool with its policy and its named units.
-#[derive(Debug, Serialize)]
-pub(crate) struct UnitsPoolRow {
-    #[serde(flatten)]
-    row: PoolRow,
-    grace_ms: u64,
-    starving_after_ms: u64,
-    idle_timeout_ms: u64,
-    units: Units,
-}
-
-impl UnitsPoolRow {
-    pub(crate) fn new(found: &FoundPool, units: Option<PoolUnits>) -> Self {
-        let quorate_core::PoolPolicy { grace_ms, starving_after_ms, idle_timeout_ms } =
-            found.pool.value.policy;
-        Self {
-            row: pool_row(found),
-            grace_ms,
-            starving_after_ms,
-            idle_timeout_ms,
-            units: units.unwrap_or_default().units,
-        }
-    }
-}
-
-impl Row for UnitsPoolRow {
-    const COLUMNS: &'static [Column] = &with_remark::<7>(PoolRow::COLUMNS, "UNITS");
-    const SPARE: &'static [&'static str] = PoolRow::SPARE;
-    const ENDS_WITH_REMARK: bool = true;
-
-    fn cells(&self) -> Vec<String> {
-        [self.row.cells(), vec![units(&self.units)]].concat()
-    }
-}
-
-/// An allocation with its lease and units, or the reason why it waits.
+/// A row of `allocation list`: an allocation, and the reason why it waits.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(crate) struct ExplainedAllocationRow {
     #[serde(flatten)]
-    row: AllocationRow,
-    /// The fencing token of its grant.
-    token: Option<i64>,
-    #[serde(flatten)]
-    status: Option<StatusFields>,
+    grant: GrantRow,
     #[serde(flatten)]
     wait: Option<WaitFields>,
-    #[serde(flatten)]
-    job: Option<JobFields>,
-    holder_label: Option<String>,
-    holder_account: Option<String>,
-    holder_worker: Option<Name>,
-}
-
-#[derive(Debug, Clone, PartialEq, Serialize)]
-struct JobFields {
-    user: String,
-    host: String,
-    program: String,
-    /// When it was granted. `None` while it waits.
-    started_ms: Option<u64>,
-}
-
-#[derive(Debug, Clone, PartialEq, Serialize)]
-struct StatusFields {
-    lease: bool,
-    units: Units,
-    cause: Option<&'static str>,
+    /// Whether it has a lease, units or a job. Only then does the table name its holder.
+    #[serde(skip)]
+    has_status: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize)]
 struct WaitFields {
-    waiting_since_ms: u64,
     position: Option<u64>,
     reason: String,
     message: String,
@@ -181,74 +84,60 @@ struct WaitFields {
 
 impl ExplainedAllocationRow {
     pub(crate) fn new(grant: &Grant, wait: Option<Waiting>) -> Self {
-        let allocation = &grant.allocation;
-        let status = Some(grant.status.clone()).filter(|it| *it != AllocationStatus::default());
-        let job = status.as_ref().and_then(|it| it.job.clone());
-        let job = job.map(|Job { user, host, program, .. }| JobFields {
-            user,
-            host,
-            program,
-            started_ms: allocation.grant().map(|it| it.at_ms),
+        let wait = wait.filter(|_| grant.allocation.grant().is_none()).map(|wait| WaitFields {
+            position: (wait.position > 0).then_some(wait.position),
+            reason: wait.reason,
+            message: wait.message,
         });
-        let status = status.map(|it| StatusFields {
-            lease: it.is_lease(),
-            cause: it.cause.map(|it| it.as_str()),
-            units: it.units,
-        });
-        let wait = wait.filter(|_| allocation.grant().is_none()).map(|it| WaitFields {
-            waiting_since_ms: allocation.waiting_since_ms,
-            position: Some(it.position).filter(|it| *it > 0),
-            reason: it.reason,
-            message: it.message,
-        });
-        Self {
-            row: AllocationRow::new(&grant.id, allocation),
-            token: allocation.grant().map(|granted| granted.epoch.token()),
-            status,
-            wait,
-            job,
-            holder_label: Some(grant.holder_label.clone()).filter(|it| !it.is_empty()),
-            holder_account: Some(grant.holder_account.clone()).filter(|it| !it.is_empty()),
-            holder_worker: grant.holder_worker.clone(),
-        }
+        let has_status = grant.status != AllocationStatus::default();
+        Self { grant: GrantRow::new(grant), wait, has_status }
+    }
+
+    /// Formats its job as `USER@HOST PROGRAM H:MM:SS`.
+    fn job(&self) -> Option<String> {
+        let GrantRow { user, host, program, started_ms, .. } = &self.grant;
+        let job = text::job(user.as_ref()?, host.as_ref()?, program.as_ref()?);
+        Some(words(&[&job, &started_ms.map(time_since).unwrap_or_default()]))
+    }
+
+    /// Describes its job, then why it waits or which units it has, and then its holder.
+    fn details(&self) -> String {
+        let grant = &self.grant;
+        let job = self.job();
+        let state = match &self.wait {
+            Some(wait) => {
+                let place = wait.position.map(|place| format!("#{place}, ")).unwrap_or_default();
+                let seconds = seconds_since(grant.allocation.waiting_since_ms);
+                format!("{place}{seconds} s: {}", wait.message)
+            }
+            None => words(&[&units(&grant.units), grant.cause.unwrap_or_default()]),
+        };
+
+        let repeats_job = |label: &str| job.is_some() && label.starts_with(JOB_LABEL);
+        let label = grant.holder_label.as_deref().filter(|label| !repeats_job(label));
+        let holder = match grant.holder_worker.as_ref().map(Name::as_str).or(label) {
+            Some(holder) if self.has_status => format!("({holder})"),
+            _ => String::new(),
+        };
+        words(&[&job.unwrap_or_default(), &state, &holder])
     }
 }
 
 impl Row for ExplainedAllocationRow {
-    const COLUMNS: &'static [Column] = &with_remark::<8>(AllocationRow::COLUMNS, "DETAILS");
-    const SPARE: &'static [&'static str] = AllocationRow::SPARE;
-    const ENDS_WITH_REMARK: bool = true;
-
-    fn cells(&self) -> Vec<String> {
-        let details = match (&self.wait, &self.status) {
-            (Some(wait), _) => {
-                let place = wait.position.map(|it| format!("#{it}, ")).unwrap_or_default();
-                format!("{place}{} s: {}", seconds_since(wait.waiting_since_ms), wait.message)
-            }
-            (None, Some(it)) => {
-                format!("{} {}", units(&it.units), it.cause.unwrap_or_default()).trim().to_owned()
-            }
-            (None, None) => String::new(),
-        };
-        let job = self.job.as_ref().map(JobFields::describe).unwrap_or_default();
-        let label = self
-            .holder_label
-            .as_deref()
-            .filter(|it| self.job.is_none() || !it.starts_with(JOB_LABEL));
-        let holder = self.holder_worker.as_ref().map(Name::as_str).or(label);
-        let holder = holder
-            .filter(|_| self.status.is_some())
-            .map(|it| format!("({})", text::cell(it.as_bytes())));
-        [self.row.cells(), vec![words(&[&job, &details, &holder.unwrap_or_default()])]].concat()
-    }
-}
-
-impl JobFields {
-    /// Formats it as `USER@HOST PROGRAM H:MM:SS`.
-    fn describe(&self) -> String {
-        let job = text::job(&self.user, &self.host, &self.program);
-        let time = self.started_ms.map(time_since).unwrap_or_default();
-        text::cell(words(&[&job, &time]).as_bytes())
+    fn columns(table: &mut Table<'_, Self>) {
+        table.left("ID", |row| &row.grant.allocation.id);
+        table.left("STATE", |row| row.grant.allocation.state);
+        table.left("TENANT", |row| &row.grant.allocation.tenant);
+        table.left("OWNER", |row| {
+            let allocation = &row.grant.allocation;
+            words(&[&allocation.owner, if allocation.required { "(required)" } else { "" }])
+        });
+        table.left("TOKEN", |row| text::or_dash(row.grant.allocation.token));
+        table.right("PRIORITY", |row| row.grant.allocation.priority);
+        table.text("AMOUNT", |row| amounts(&row.grant.allocation.amount));
+        table.text("DETAILS", Self::details);
+        table.optional(&["PRIORITY", "TOKEN"]);
+        table.remark("DETAILS");
     }
 }
 
@@ -261,11 +150,4 @@ pub(super) fn time_since(unix_ms: u64) -> String {
 fn seconds_since(unix_ms: u64) -> u64 {
     let since = SystemTime::UNIX_EPOCH + Duration::from_millis(unix_ms);
     since.elapsed().unwrap_or_default().as_secs()
-}
-
-/// Appends a column of text.
-const fn with_remark<const N: usize>(columns: &[Column], title: &'static str) -> [Column; N] {
-    let mut all = [Text(title); N];
-    all.split_at_mut(N - 1).0.copy_from_slice(columns);
-    all
 }

@@ -8,10 +8,7 @@ use quorate_client::access::quotas::{AccountUsage, Quota};
 use quorate_core::MemberId;
 use serde::Serialize;
 
-use super::{
-    Column::{self, Left, Right},
-    Row,
-};
+use super::{Row, Table, text::or_dash};
 
 /// The keys below a prefix, without those that another row counts.
 #[derive(Debug, Serialize)]
@@ -22,11 +19,10 @@ pub(crate) struct UsageRow {
 }
 
 impl Row for UsageRow {
-    const COLUMNS: &'static [Column] = &[Left("PREFIX"), Right("KEYS"), Right("USED")];
-
-    fn cells(&self) -> Vec<String> {
-        let prefix = if self.prefix.is_empty() { "(no prefix)" } else { &self.prefix };
-        vec![prefix.to_owned(), self.keys.to_string(), size(self.used_bytes)]
+    fn columns(table: &mut Table<'_, Self>) {
+        table.left("PREFIX", |row| if row.prefix.is_empty() { "(no prefix)" } else { &row.prefix });
+        table.right("KEYS", |row| row.keys);
+        table.right("USED", |row| size(row.used_bytes));
     }
 }
 
@@ -53,10 +49,9 @@ pub(crate) struct QuotaRow {
 pub(crate) struct ClassRow(String, u64);
 
 impl Row for ClassRow {
-    const COLUMNS: &'static [Column] = &[Left("CLASS"), Right("USED")];
-
-    fn cells(&self) -> Vec<String> {
-        vec![self.0.clone(), size(self.1)]
+    fn columns(table: &mut Table<'_, Self>) {
+        table.left("CLASS", |Self(class, _)| class);
+        table.right("USED", |Self(_, bytes)| size(*bytes));
     }
 }
 
@@ -75,10 +70,10 @@ impl From<AccountUsage> for AccountRow {
 }
 
 impl Row for AccountRow {
-    const COLUMNS: &'static [Column] = &[Left("ACCOUNT"), Right("SESSIONS"), Right("RESPONSES")];
-
-    fn cells(&self) -> Vec<String> {
-        vec![self.account.clone(), self.sessions.to_string(), size(self.response_bytes)]
+    fn columns(table: &mut Table<'_, Self>) {
+        table.left("ACCOUNT", |row| &row.account);
+        table.right("SESSIONS", |row| row.sessions);
+        table.right("RESPONSES", |row| size(row.response_bytes));
     }
 }
 
@@ -93,6 +88,16 @@ impl QuotaRow {
     pub(crate) fn shortfall(&self) -> Option<String> {
         let capacity = self.capacity_bytes.filter(|it| Some(*it) < self.bytes_max)?;
         Some(format!("the {} holds only {}", self.capacity_source.as_ref()?, size(capacity)))
+    }
+
+    /// Describes where the quota comes from.
+    fn source(&self) -> String {
+        let source = match (self.bytes_max, self.derived_from_member) {
+            (None, _) => "-".to_owned(),
+            (_, Some(member)) => format!("memory of coordinator {member}"),
+            (_, None) => "set".to_owned(),
+        };
+        self.shortfall().map_or(source.clone(), |shortfall| format!("{source}; {shortfall}"))
     }
 }
 
@@ -113,29 +118,19 @@ impl From<Quota> for QuotaRow {
 }
 
 impl Row for QuotaRow {
-    const COLUMNS: &'static [Column] =
-        &[Left("PREFIX"), Right("USED"), Right("QUOTA"), Right("USE"), Left("SOURCE")];
-
-    fn cells(&self) -> Vec<String> {
-        let source = match (self.bytes_max, self.derived_from_member) {
-            (None, _) => "-".to_owned(),
-            (_, Some(member)) => format!("memory of coordinator {member}"),
-            (_, None) => "set".to_owned(),
-        };
-        vec![
-            if self.prefix.is_empty() { "(store)".to_owned() } else { self.prefix.clone() },
-            size(self.used_bytes),
-            self.bytes_max.map_or_else(|| "-".to_owned(), size),
-            percent(self.used_bytes, self.bytes_max),
-            self.shortfall().map_or(source.clone(), |it| format!("{source}; {it}")),
-        ]
+    fn columns(table: &mut Table<'_, Self>) {
+        table.left("PREFIX", |row| if row.prefix.is_empty() { "(store)" } else { &row.prefix });
+        table.right("USED", |row| size(row.used_bytes));
+        table.right("QUOTA", |row| or_dash(row.bytes_max.map(size)));
+        table.right("USE", |row| used_percent(row.used_bytes, row.bytes_max));
+        table.left("SOURCE", Self::source);
     }
 }
 
 /// Formats how much of a quota is used, such as `81%`.
-pub(super) fn percent(used_bytes: u64, bytes_max: Option<u64>) -> String {
+pub(super) fn used_percent(used_bytes: u64, bytes_max: Option<u64>) -> String {
     let percent = bytes_max.and_then(|max| used_bytes.saturating_mul(100).checked_div(max));
-    percent.map_or_else(|| "-".to_owned(), |percent| format!("{percent}%"))
+    or_dash(percent.map(|percent| format!("{percent}%")))
 }
 
 /// Formats a size in binary units, such as `512 B` or `1.5 MiB`.

@@ -1,21 +1,18 @@
-//! Rows that show records: keys, networks, partitions.
+//! Rows that show records: keys, and the processes of networks.
 //!
 //! The names of the JSON fields are an interface: fields are added, never renamed.
 
-use std::{collections::BTreeMap, fmt::Display};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_core::{Key, Record, Versioned};
 use quorate_json::{
     bytes_field,
-    values::{PartitionRow, ProcessRow, record_value},
+    values::{ProcessRow, record_value},
 };
 use serde::{Serialize, Serializer, ser::SerializeMap};
 
-use super::{
-    Column::{self, Id, Left, Right, Text},
-    Row, text,
-};
+use super::{Row, Table, text};
 
 /// An entry: a user's own key and value.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,93 +64,41 @@ impl Serialize for EntryRow {
 }
 
 impl Row for EntryRow {
-    const COLUMNS: &'static [Column] =
-        &[Left("KEY"), Right("CREATED"), Right("MODIFIED"), Right("VERSION"), Text("VALUE")];
-    const SPARE: &'static [&'static str] = &["CREATED", "VERSION"];
-
-    fn cells(&self) -> Vec<String> {
-        vec![
-            text::cell(&self.key),
-            self.created.to_string(),
-            self.modified.to_string(),
-            self.version.to_string(),
-            self.value.as_deref().map(text::short_cell).unwrap_or_default(),
-        ]
-    }
-}
-
-impl Row for PartitionRow {
-    const COLUMNS: &'static [Column] = &[
-        Id("ID"),
-        Left("STATE"),
-        Left("OWNER"),
-        Left("TOKEN"),
-        Left("TARGET"),
-        Right("LOAD"),
-        Left("DEMAND"),
-        Right("PROCESSES"),
-        Left("FIRST"),
-    ];
-    const SPARE: &'static [&'static str] = &["FIRST", "DEMAND", "TARGET"];
-
-    fn cells(&self) -> Vec<String> {
-        // A shard has no processes, and so no share of a network's load.
-        let unless_shard =
-            |cell: String| if self.processes.is_empty() { "-".to_owned() } else { cell };
-        vec![
-            text::id(&self.id),
-            self.state.to_owned(),
-            text::or_dash(self.owner.as_deref()),
-            text::token(self.epoch.as_deref()),
-            text::or_dash(self.target.as_deref()),
-            unless_shard(percent(self.load_ppm)),
-            demand(&self.demand) + &constraints(&self.requires, None, &self.apart.join(" ")),
-            unless_shard(self.processes.len().to_string()),
-            unless_shard(text::shorten(&self.processes.join(" "))),
-        ]
+    fn columns(table: &mut Table<'_, Self>) {
+        table.left("KEY", |row| text::cell(&row.key));
+        table.right("CREATED", |row| row.created);
+        table.right("MODIFIED", |row| row.modified);
+        table.right("VERSION", |row| row.version);
+        table.text("VALUE", |row| row.value.as_deref().map(text::short_cell).unwrap_or_default());
+        table.optional(&["CREATED", "VERSION"]);
     }
 }
 
 impl Row for ProcessRow {
-    const COLUMNS: &'static [Column] =
-        &[Left("PROCESS"), Left("COMPONENT"), Text("NEEDS"), Right("PARALLELISM")];
-
-    fn cells(&self) -> Vec<String> {
-        vec![
-            self.id.clone(),
-            text::shorten(&self.component),
-            demand(&self.needs)
-                + &constraints(
-                    &self.requires,
-                    self.affinity.as_deref(),
-                    self.anti_affinity.as_deref().unwrap_or_default(),
-                ),
-            format!("{}-{}", self.parallelism_min, self.parallelism_max),
-        ]
+    fn columns(table: &mut Table<'_, Self>) {
+        table.left("PROCESS", |row| &row.id);
+        table.left("COMPONENT", |row| text::shorten(&row.component));
+        table.text("NEEDS", |row| {
+            let apart = row.anti_affinity.as_deref().unwrap_or_default();
+            text::amounts(&row.needs) + &constraints(&row.requires, row.affinity.as_deref(), apart)
+        });
+        table
+            .right("PARALLELISM", |row| format!("{}-{}", row.parallelism_min, row.parallelism_max));
     }
-}
-
-pub(super) fn demand(amounts: &BTreeMap<String, u64>) -> String {
-    if amounts.is_empty() { "-".to_owned() } else { pairs(amounts) }
 }
 
 /// Formats placement constraints as a suffix of a demand cell: ` on zone=a with g apart h` for
 /// required labels, affinity and anti-affinity.
-fn constraints(requires: &BTreeMap<String, String>, with: Option<&str>, apart: &str) -> String {
-    let labels = pairs(requires);
+pub(super) fn constraints(
+    requires: &BTreeMap<String, String>,
+    with: Option<&str>,
+    apart: &str,
+) -> String {
+    let labels = text::pairs(requires);
     let parts = [("on", labels.as_str()), ("with", with.unwrap_or_default()), ("apart", apart)];
     let parts = parts.into_iter().filter(|(_, text)| !text.is_empty());
     let cell: String = parts.map(|(word, text)| format!(" {word} {text}")).collect();
     text::short_cell(cell.as_bytes())
-}
-
-pub(super) fn pairs(all: &BTreeMap<impl Display, impl Display>) -> String {
-    let parts: Vec<_> = all.iter().map(|(name, value)| format!("{name}={value}")).collect();
-    parts.join(" ")
-}
-
-pub(super) fn percent(ppm: u64) -> String {
-    format!("{}.{}%", ppm / 10_000, ppm % 10_000 / 1_000)
 }
 
 #[cfg(test)]
@@ -189,39 +134,6 @@ mod tests {
         assert_eq!(
             json(&EntryRow { value: None, ..entry(b"on") }),
             r#"{"key":"a/b","created":3,"modified":7,"version":2}"#
-        );
-    }
-
-    #[test]
-    fn a_partition_is_a_row() {
-        let row = PartitionRow {
-            id: "net/0".into(),
-            network: "net".into(),
-            processes: vec!["p1".into(), "p2".into()],
-            demand: [("cpu_millis".to_owned(), 1500)].into(),
-            load_ppm: 333_333,
-            owner: None,
-            epoch: None,
-            state: "unassigned",
-            parallelism: BTreeMap::new(),
-            session: None,
-            target: None,
-            requires: [("zone".to_owned(), "a".to_owned())].into(),
-            apart: vec!["g".into(), "h".into()],
-        };
-        assert_eq!(
-            row.cells(),
-            [
-                "net/0",
-                "unassigned",
-                "-",
-                "-",
-                "-",
-                "33.3%",
-                "cpu_millis=1500 on zone=a apart g h",
-                "2",
-                "p1 p2"
-            ]
         );
     }
 }

@@ -1,14 +1,12 @@
 //! The effects of splitting and merging partitions, as text and as JSON. Pure.
 
-use std::fmt::Write;
-
 use quorate_core::{
     Name,
     registry::plan::{PartitionChange, Reshaping},
 };
 use serde_json::{Value, json};
 
-use super::text::{count, shorten};
+use super::text::{count, percent, shorten};
 
 /// Formats a split or merge as text. `revision` is the revision that applied it, or `None` for a
 /// dry run.
@@ -26,7 +24,7 @@ pub(crate) fn reshaping_text(it: &Reshaping, revision: Option<u64>) -> String {
         it.cut_rate_after
     );
     for change in &it.changes {
-        write!(out, "\n{}", change_text(change)).expect("a String takes everything");
+        out += &format!("\n{}", change_text(change));
     }
     out
 }
@@ -50,33 +48,27 @@ fn change_text(it: &PartitionChange) -> String {
         if !ids.is_empty() {
             let number = count(ids.len() as u64, "process");
             let ids: Vec<&str> = ids.iter().map(Name::as_str).collect();
-            writeln!(out, "  {number} {what}: {}", shorten(&ids.join(", ")))
-                .expect("a String takes everything");
+            out += &format!("  {number} {what}: {}\n", shorten(&ids.join(", ")));
         }
     }
     out
 }
 
-fn percent(ppm: u64) -> String {
-    format!("{}.{}%", ppm / 10_000, ppm % 10_000 / 1_000)
-}
-
 /// Converts a split or merge to JSON.
 pub(crate) fn reshaping_json(it: &Reshaping) -> Value {
-    let texts = |ids: &[Name]| ids.iter().map(ToString::to_string).collect::<Vec<_>>();
     let change = |it: &PartitionChange| {
         json!({
             "id": it.id.to_string(),
-            "owner": it.owner.as_ref().map(ToString::to_string),
+            "owner": it.owner,
             "processes": it.processes,
-            "stops": texts(&it.stops),
-            "starts": texts(&it.starts),
+            "stops": it.stops,
+            "starts": it.starts,
             "load_ppm_before": it.load_ppm_before,
             "load_ppm_after": it.load_ppm_after,
         })
     };
     json!({
-        "network": it.network.to_string(),
+        "network": it.network,
         "partitions_before": it.partitions_before,
         "partitions_after": it.partitions_after,
         "cut_rate_before": it.cut_rate_before,

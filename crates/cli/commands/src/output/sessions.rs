@@ -6,10 +6,7 @@ use quorate_client::sessions::FoundSession;
 use quorate_core::access::account_and_label;
 use serde::Serialize;
 
-use super::{
-    Column::{self, Left, Right},
-    Row,
-};
+use super::{Row, Table};
 
 /// A live session (lease).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -41,20 +38,21 @@ impl SessionRow {
 }
 
 impl Row for SessionRow {
-    const COLUMNS: &'static [Column] = &[Left("ID"), Right("TTL MS"), Right("HELD"), Left("LABEL")];
-
-    fn cells(&self) -> Vec<String> {
-        let label = match &self.account {
-            Some(account) => format!("{account}: {}", self.label),
-            None => self.label.clone(),
-        };
-        vec![self.id.clone(), self.ttl_ms.to_string(), self.held.to_string(), label]
+    fn columns(table: &mut Table<'_, Self>) {
+        table.left("ID", |row| &row.id);
+        table.right("TTL MS", |row| row.ttl_ms);
+        table.right("HELD", |row| row.held);
+        table.left("LABEL", |row| match &row.account {
+            Some(account) => format!("{account}: {}", row.label),
+            None => row.label.clone(),
+        });
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::output::table::cells;
 
     #[test]
     fn a_session_has_exactly_the_fields_of_the_interface() {
@@ -67,6 +65,6 @@ mod tests {
         };
         let json = serde_json::to_string(&row).unwrap();
         assert_eq!(json, r#"{"id":"0.7","ttl_ms":10000,"label":"w","held":2}"#);
-        assert_eq!(row.cells(), ["0.7", "10000", "2", "w"]);
+        assert_eq!(cells(&row), ["0.7", "10000", "2", "w"]);
     }
 }

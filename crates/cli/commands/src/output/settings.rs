@@ -5,10 +5,7 @@
 use quorate_core::{Level, cluster::setting::SettingDefinition};
 use serde::Serialize;
 
-use super::{
-    Column::{self, Left, Prose, Right},
-    Row,
-};
+use super::{Row, Table};
 
 /// A setting.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -46,20 +43,14 @@ impl SettingRow {
 }
 
 impl Row for SettingRow {
-    const COLUMNS: &'static [Column] = &[
-        Left("NAME"),
-        Right("VALUE"),
-        Right("DEFAULT"),
-        Right("MIN"),
-        Right("MAX"),
-        Prose("DESCRIPTION"),
-    ];
-    const SPARE: &'static [&'static str] = &["MAX", "MIN"];
-
-    fn cells(&self) -> Vec<String> {
-        let numbers = [self.value, self.default, self.min, self.max].map(|it| it.to_string());
-        let [value, default, min, max] = numbers;
-        vec![self.name.to_owned(), value, default, min, max, self.description.to_owned()]
+    fn columns(table: &mut Table<'_, Self>) {
+        table.left("NAME", |row| row.name);
+        table.right("VALUE", |row| row.value);
+        table.right("DEFAULT", |row| row.default);
+        table.right("MIN", |row| row.min);
+        table.right("MAX", |row| row.max);
+        table.prose("DESCRIPTION", |row| row.description);
+        table.optional(&["MAX", "MIN"]);
     }
 }
 
@@ -68,6 +59,7 @@ mod tests {
     use quorate_core::cluster::setting::SETTINGS;
 
     use super::*;
+    use crate::output::table::cells;
 
     #[test]
     fn a_setting_has_exactly_the_fields_of_the_interface() {
@@ -80,6 +72,6 @@ mod tests {
             ),
             "{json}"
         );
-        assert_eq!(SettingRow::new(maintenance, None, Level::NEWEST).cells()[1], "0");
+        assert_eq!(cells(&SettingRow::new(maintenance, None, Level::NEWEST))[1], "0");
     }
 }

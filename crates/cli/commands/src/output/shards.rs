@@ -6,14 +6,11 @@ use quorate_client::registry::shard_sets::{ChangedShards, ShardSetSummary};
 use quorate_core::{Name, PartitionNeeds, Revision, streams::view::Route};
 use quorate_json::values::route_value;
 use serde::{Serialize, Serializer};
-use serde_json::json;
 
 use super::{
-    Column::{self, Id, Left, Prose, Right, Text},
-    Row,
+    Row, Table,
     pools::units,
-    records::pairs,
-    text,
+    text::{self, or_dash, pairs},
 };
 
 /// How many added shards, and how many removed ones, the text of a change lists. A dry run lists all.
@@ -65,16 +62,21 @@ pub(crate) struct NamesRow {
 }
 
 /// A shard: its route, and what else is known of it.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Serialize)]
 pub(crate) struct ShardRow {
+    #[serde(flatten, serialize_with = "serialize_route")]
     route: Route,
     /// Where it differs from its set.
+    #[serde(flatten)]
     pub(crate) own: PartitionNeeds,
     /// What it sends to, in addition to what its set does.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) sends_to: Vec<String>,
     /// Its reported load, in the unit of its set.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) load: Option<f64>,
     /// What it waits for, or what keeps it in place.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) hold: Option<String>,
 }
 
@@ -157,26 +159,16 @@ impl SetRow {
 }
 
 impl Row for SetRow {
-    const COLUMNS: &'static [Column] = &[
-        Left("NAME"),
-        Right("SHARDS"),
-        Right("WORKERS"),
-        Right("SERVING"),
-        Right("LOADING"),
-        Right("RELEASING"),
-        Right("UNOWNED"),
-        Right("FAILED"),
-        Prose("OPTIONS"),
-    ];
-
-    fn cells(&self) -> Vec<String> {
-        let Self { count, workers, serving, loading, releasing, unowned, failed, .. } = self;
-        let mut cells = vec![self.name.clone()];
-        cells.extend(
-            [count, workers, serving, loading, releasing, unowned, failed].map(u32::to_string),
-        );
-        cells.push(self.options());
-        cells
+    fn columns(table: &mut Table<'_, Self>) {
+        table.left("NAME", |row| &row.name);
+        table.right("SHARDS", |row| row.count);
+        table.right("WORKERS", |row| row.workers);
+        table.right("SERVING", |row| row.serving);
+        table.right("LOADING", |row| row.loading);
+        table.right("RELEASING", |row| row.releasing);
+        table.right("UNOWNED", |row| row.unowned);
+        table.right("FAILED", |row| row.failed);
+        table.prose("OPTIONS", Self::options);
     }
 }
 
@@ -243,46 +235,19 @@ impl ShardRow {
     }
 }
 
-impl Serialize for ShardRow {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let known = [
-            ("needs", (!self.own.needs.is_empty()).then(|| json!(self.own.needs))),
-            ("requires", (!self.own.requires.is_empty()).then(|| json!(self.own.requires))),
-            ("sends_to", (!self.sends_to.is_empty()).then(|| json!(self.sends_to))),
-            ("load", self.load.map(|load| json!(load))),
-            ("hold", self.hold.as_ref().map(|hold| json!(hold))),
-        ];
-        if known.iter().all(|(_, value)| value.is_none()) {
-            return route_value(&self.route).serialize(serializer);
-        }
-
-        let mut row = json!(route_value(&self.route));
-        for (field, value) in known {
-            if let Some(value) = value {
-                row[field] = value;
-            }
-        }
-        row.serialize(serializer)
-    }
+fn serialize_route<S: Serializer>(route: &Route, serializer: S) -> Result<S::Ok, S::Error> {
+    route_value(route).serialize(serializer)
 }
 
 impl Row for ShardRow {
-    const COLUMNS: &'static [Column] =
-        &[Id("SHARD"), Left("STATE"), Left("OWNER"), Left("TOKEN"), Text("ADDRESS"), Prose("NOTE")];
-    const ENDS_WITH_REMARK: bool = true;
-
-    fn cells(&self) -> Vec<String> {
-        let route = &self.route;
-        let owner = route.owner.as_ref();
-        let token = route.epoch.map(|epoch| epoch.token().to_string());
-        vec![
-            text::id(&route.partition.to_string()),
-            route.state.as_str().to_owned(),
-            text::or_dash(owner.map(|owner| owner.worker.as_str())),
-            text::or_dash(token.as_deref()),
-            text::or_dash(owner.map(|owner| owner.address.as_str())),
-            self.notes().join("; "),
-        ]
+    fn columns(table: &mut Table<'_, Self>) {
+        table.id("SHARD", |row| text::id(&row.route.partition.to_string()));
+        table.left("STATE", |row| row.route.state.as_str());
+        table.left("OWNER", |row| or_dash(row.route.owner.as_ref().map(|owner| &owner.worker)));
+        table.left("TOKEN", |row| or_dash(row.route.epoch.map(|epoch| epoch.token())));
+        table.text("ADDRESS", |row| or_dash(row.route.owner.as_ref().map(|owner| &owner.address)));
+        table.prose("NOTE", |row| row.notes().join("; "));
+        table.remark("NOTE");
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use quorate_core::{Kind, State};
 use serde::Serialize;
 
-use super::{Column, Table};
+use super::Table;
 
 /// A backup: as `snapshot save` and `snapshot inspect` show it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -40,19 +40,23 @@ pub(crate) struct BackupRow {
 impl BackupRow {
     /// Formats the backup's metadata and record counts as tables.
     pub(crate) fn table(&self) -> String {
-        let mut about = Table::new(&[Column::Left("BACKUP"), Column::Left("")]);
-        about.push(vec!["file".into(), self.file.clone()]);
-        about.push(vec!["bytes".into(), self.bytes.to_string()]);
-        about.push(vec!["cluster".into(), format!("{} {}", self.cluster_name, self.cluster_id)]);
-        about.push(vec!["restore epoch".into(), self.restore_epoch.to_string()]);
-        about.push(vec!["revision".into(), self.revision.to_string()]);
-        about.push(vec!["taken at".into(), self.taken_at.clone()]);
-        about.push(vec!["taken by".into(), format!("quorate {}", self.version)]);
-        let mut kinds = Table::new(&[Column::Left("KIND"), Column::Right("RECORDS")]);
-        for (kind, count) in &self.kinds {
-            kinds.push(vec![(*kind).to_owned(), count.to_string()]);
-        }
-        kinds.push(vec!["all".into(), self.records.to_string()]);
+        let facts = [
+            ("file", self.file.clone()),
+            ("bytes", self.bytes.to_string()),
+            ("cluster", format!("{} {}", self.cluster_name, self.cluster_id)),
+            ("restore epoch", self.restore_epoch.to_string()),
+            ("revision", self.revision.to_string()),
+            ("taken at", self.taken_at.clone()),
+            ("taken by", format!("quorate {}", self.version)),
+        ];
+        let mut about = Table::new(&facts);
+        about.left("BACKUP", |(name, _)| name);
+        about.left("", |(_, value)| value);
+
+        let counts: Vec<_> = self.kinds.iter().chain([(&"all", &self.records)]).collect();
+        let mut kinds = Table::new(&counts);
+        kinds.left("KIND", |(kind, _)| kind);
+        kinds.right("RECORDS", |(_, count)| count);
         format!("{about}\n{kinds}")
     }
 }

@@ -1,7 +1,10 @@
 //! Rows of partitions, with what their owners have reported.
 
+use std::fmt::Display;
+
+use quorate_client::internal::Observations;
 use quorate_core::{
-    Epoch, OwnerState, Partition, PartitionId, Replicas,
+    Load, OwnerState, Partition, PartitionId, Replicas, Resources,
     streams::view::{Route, RouteState},
 };
 use quorate_json::values::PartitionRow;
@@ -9,8 +12,9 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::{
-    Column::{self, Prose},
-    Row,
+    Row, Table,
+    records::constraints,
+    text::{self, amounts, or_dash, percent},
 };
 
 /// Whether a partition is really served.
@@ -110,11 +114,19 @@ fn copies_of_route(route: &Route) -> String {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(crate) struct StatusRow {
     #[serde(flatten)]
-    pub(crate) partition: PartitionRow,
-    /// The fencing token of the newest grant.
-    token: Option<i64>,
+    partition: PartitionRow,
     #[serde(flatten)]
     reported: Reported,
+    /// `None` if no partition of the list has a reported load.
+    #[serde(flatten)]
+    observed: Option<Observed>,
+}
+
+/// The load and the usage that a partition's owner has reported.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+struct Observed {
+    observed_load_ppm: Option<u64>,
+    observed_usage: Resources,
 }
 
 impl StatusRow {
@@ -123,26 +135,111 @@ impl StatusRow {
         // A deleted partition has no route, but its owner may still run it.
         reported.status =
             reported.status.or(partition.owner.as_ref().map(|_| OwnerState::Serving.as_str()));
-        Self {
-            partition: PartitionRow::new(id, partition),
-            token: partition.epoch.map(Epoch::token),
-            reported,
-        }
+        Self { partition: PartitionRow::new(id, partition), reported, observed: None }
+    }
+
+    /// Formats the reported load: a share of its network's, or for a shard a number in the unit of its set.
+    fn observed_load(&self) -> Option<String> {
+        let load_ppm = self.observed.as_ref()?.observed_load_ppm?;
+        Some(if self.is_shard() {
+            Load { load_ppm }.number().to_string()
+        } else {
+            percent(load_ppm)
+        })
+    }
+
+    fn is_shard(&self) -> bool {
+        self.partition.processes.is_empty()
+    }
+
+    /// A shard has no processes, and so no share of a network's load.
+    fn unless_shard(&self, cell: impl Display) -> String {
+        or_dash((!self.is_shard()).then_some(cell))
+    }
+}
+
+/// Adds the reported loads to the rows, if there are any.
+pub(crate) fn add_observed(rows: &mut [StatusRow], loads: &Observations) {
+    if loads.is_empty() {
+        return;
+    }
+    for row in rows {
+        let (observed_load_ppm, usage) = loads.get(&row.partition.id).cloned().unzip();
+        row.observed =
+            Some(Observed { observed_load_ppm, observed_usage: usage.unwrap_or_default() });
     }
 }
 
 impl Row for StatusRow {
-    const COLUMNS: &'static [Column] = &{
-        let mut all = [Prose("STATUS"); PartitionRow::COLUMNS.len() + 1];
-        all.split_at_mut(PartitionRow::COLUMNS.len()).0.copy_from_slice(PartitionRow::COLUMNS);
-        all
-    };
-    const SPARE: &'static [&'static str] = PartitionRow::SPARE;
-    const ENDS_WITH_REMARK: bool = true;
+    fn columns(table: &mut Table<'_, Self>) {
+        table.id("ID", |row| text::id(&row.partition.id));
+        table.left("STATE", |row| row.partition.state);
+        table.left("OWNER", |row| or_dash(row.partition.owner.as_ref()));
+        table.left("TOKEN", |row| or_dash(row.partition.token));
+        table.left("TARGET", |row| or_dash(row.partition.target.as_ref()));
+        table.right("LOAD", |row| row.unless_shard(percent(row.partition.load_ppm)));
+        if table.rows.iter().any(|row| row.observed.is_some()) {
+            table.right("OBSERVED", |row| or_dash(row.observed_load()));
+            table.left("USAGE", |row| {
+                or_dash(row.observed.as_ref().map(|observed| amounts(&observed.observed_usage)))
+            });
+        }
+        table.left("DEMAND", |row| {
+            let PartitionRow { demand, requires, apart, .. } = &row.partition;
+            amounts(demand) + &constraints(requires, None, &apart.join(" "))
+        });
+        table.right("PROCESSES", |row| row.unless_shard(row.partition.processes.len()));
+        table.left("FIRST", |row| {
+            row.unless_shard(text::shorten(&row.partition.processes.join(" ")))
+        });
+        table.prose("STATUS", |row| row.reported.remark().unwrap_or_default());
+        table.optional(&["FIRST", "USAGE", "DEMAND", "TARGET"]);
+        table.remark("STATUS");
+    }
+}
 
-    fn cells(&self) -> Vec<String> {
-        let mut cells = self.partition.cells();
-        cells.push(self.reported.remark().unwrap_or_default());
-        cells
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use quorate_core::fixtures::name;
+
+    use super::*;
+    use crate::output::table::cells;
+
+    #[test]
+    fn a_partition_is_a_row() {
+        let partition = PartitionRow {
+            id: "net/0".into(),
+            network: "net".into(),
+            processes: vec!["p1".into(), "p2".into()],
+            demand: [(name("cpu_millis"), 1500)].into_iter().collect(),
+            load_ppm: 333_333,
+            owner: None,
+            epoch: None,
+            state: "unassigned",
+            parallelism: BTreeMap::new(),
+            session: None,
+            target: None,
+            requires: [("zone".to_owned(), "a".to_owned())].into(),
+            apart: vec!["g".into(), "h".into()],
+            token: None,
+        };
+        let row = StatusRow { partition, reported: Reported::default(), observed: None };
+        assert_eq!(
+            cells(&row),
+            [
+                "net/0",
+                "unassigned",
+                "-",
+                "-",
+                "-",
+                "33.3%",
+                "cpu_millis=1500 on zone=a apart g h",
+                "2",
+                "p1 p2",
+                ""
+            ]
+        );
     }
 }

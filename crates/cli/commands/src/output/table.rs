@@ -1,255 +1,154 @@
-//! Aligned columns under a header, without colours, so that they survive pipes.
+//! Declares tables. One call gives a column its title, its style and its cells.
 //!
-//! A table that is wider than [`WIDTH`] drops its optional columns and wraps text, and a prose
-//! column moves below its row. None of this applies to a wide table.
+//! ```text
+//! table.left("NAME", |row| &row.name);
+//! table.right("LOAD", |row| percent(row.load_ppm));
+//! table.optional(&["LOAD"]);
+//! ```
+//!
+//! A table that is wider than [`WIDTH`] drops its optional columns, and [`layout`] wraps the rest. Neither applies to a wide
+//! table. Invariant: every cell passes through [`escape`].
 
-use std::fmt;
+use std::fmt::{self, Display};
 
-use super::{Column, escape};
+use serde::Serialize;
+
+use super::{
+    escape,
+    layout::{self, Column, Style},
+};
 
 /// The maximum width of a table without `--wide`, in characters.
-pub(crate) const WIDTH: usize = 80;
-/// Space between columns.
-const GAP: &str = "  ";
-/// The minimum width of an inline prose column. With less space, the prose goes below its row.
-const INLINE_PROSE_MIN: usize = 32;
-/// The indentation of prose below its row.
-const INDENT: usize = 4;
-/// The maximum width that a cell is padded to. A longer cell is not truncated, and shifts only its
-/// own row.
-const PADDED_MAX: usize = 256;
-/// Spaces for the widest padding.
-const PADDING: &str = match str::from_utf8(&[b' '; PADDED_MAX]) {
-    Ok(spaces) => spaces,
-    Err(_) => unreachable!(),
-};
-/// A longer id does not widen its column.
-const ALIGNED_ID_MAX: usize = 48;
+const WIDTH: usize = 80;
 
-/// A table. Invariant: each row has a cell for each column.
-#[derive(Debug)]
-pub(crate) struct Table {
+/// A result that is printed as a table row or as a JSON object.
+pub(crate) trait Row: Serialize + Sized {
+    /// Adds the columns to a table of such rows.
+    fn columns(table: &mut Table<'_, Self>);
+}
+
+/// Rows, and the columns that show them.
+pub(crate) struct Table<'a, R> {
+    /// The rows, for deciding which columns to add.
+    pub(crate) rows: &'a [R],
     columns: Vec<Column>,
-    rows: Vec<Vec<String>>,
+    optional: &'static [&'static str],
+    /// The title of the column that is shown only if it has text.
+    remark: Option<&'static str>,
     limit: usize,
 }
 
-impl Table {
-    /// Creates an empty table.
-    pub(crate) fn new(columns: &[Column]) -> Self {
-        Self { columns: columns.to_vec(), rows: Vec::new(), limit: WIDTH }
+impl<'a, R: Row> Table<'a, R> {
+    /// Creates a table with the columns that the rows declare.
+    pub(crate) fn of(rows: &'a [R]) -> Self {
+        let mut table = Self::new(rows);
+        R::columns(&mut table);
+        table
+    }
+}
+
+impl<'a, R> Table<'a, R> {
+    /// Creates a table without columns.
+    pub(crate) fn new(rows: &'a [R]) -> Self {
+        Self { rows, columns: Vec::new(), optional: &[], remark: None, limit: WIDTH }
     }
 
-    /// Adds a row with a cell for each column. Control characters are replaced.
-    pub(crate) fn push(&mut self, row: Vec<String>) {
-        debug_assert_eq!(row.len(), self.columns.len(), "a cell for each column");
-        let escaped =
-            |cell: String| if escape::is_plain(&cell) { cell } else { escape::line(&cell) };
-        self.rows.push(row.into_iter().map(escaped).collect());
-    }
-
-    /// Removes the width limit, so that nothing is wrapped.
+    /// Removes the width limit, so that nothing is dropped or wrapped.
     pub(crate) fn wide(self) -> Self {
         Self { limit: usize::MAX, ..self }
     }
 
-    /// Drops the `spare` columns, in order, until the others fit.
-    pub(crate) fn drop_optional(mut self, spare: &[&str]) -> Self {
-        for name in spare {
-            let natural = self.natural();
-            let least = (0..natural.len()).map(|index| match self.columns[index] {
-                Column::Text(_) | Column::Prose(_) => self.longest_word(index),
-                Column::Left(_) | Column::Id(_) | Column::Right(_) => natural[index],
-            });
-            if total(least) <= self.limit {
+    /// Adds a left-aligned column.
+    pub(crate) fn left<C: Display>(&mut self, title: &'static str, cell: impl Fn(&'a R) -> C) {
+        self.add(title, Style::Left, &|row| cell(row).to_string());
+    }
+
+    /// Adds a right-aligned column, for numbers.
+    pub(crate) fn right<C: Display>(&mut self, title: &'static str, cell: impl Fn(&'a R) -> C) {
+        self.add(title, Style::Right, &|row| cell(row).to_string());
+    }
+
+    /// Adds a column for the ids of partitions. A very long one shifts only its own row.
+    pub(crate) fn id<C: Display>(&mut self, title: &'static str, cell: impl Fn(&'a R) -> C) {
+        self.add(title, Style::Id, &|row| cell(row).to_string());
+    }
+
+    /// Adds a column that is wrapped if the table is too wide.
+    pub(crate) fn text<C: Display>(&mut self, title: &'static str, cell: impl Fn(&'a R) -> C) {
+        self.add(title, Style::Text, &|row| cell(row).to_string());
+    }
+
+    /// Adds a column of sentences. If it is the last one and too little width remains, they move below their row.
+    pub(crate) fn prose<C: Display>(&mut self, title: &'static str, cell: impl Fn(&'a R) -> C) {
+        self.add(title, Style::Prose, &|row| cell(row).to_string());
+    }
+
+    /// Names the columns that are dropped, in this order, until the table fits.
+    pub(crate) fn optional(&mut self, titles: &'static [&'static str]) {
+        self.optional = titles;
+    }
+
+    /// Names the one column that is shown only if it has text in some row.
+    pub(crate) fn remark(&mut self, title: &'static str) {
+        self.remark = Some(title);
+    }
+
+    /// Returns the columns that are shown.
+    pub(super) fn shown(&self) -> Vec<&Column> {
+        let mut shown: Vec<_> = self.columns.iter().collect();
+        shown
+            .retain(|column| !self.is_remark(column) || !column.cells.iter().all(String::is_empty));
+        for title in self.optional {
+            if layout::fits(&shown, self.limit) {
                 break;
             }
-            if let Some(index) = self.columns.iter().position(|column| column.name() == *name) {
-                self.columns.remove(index);
-                self.rows.iter_mut().for_each(|row| drop(row.remove(index)));
-            }
+            shown.retain(|column| column.title != *title);
         }
-        self
+        shown
     }
 
-    /// Returns the column names.
-    pub(crate) fn names(&self) -> impl Iterator<Item = &'static str> {
-        self.columns.iter().map(|column| column.name())
+    pub(super) fn is_remark(&self, column: &Column) -> bool {
+        self.remark == Some(column.title)
     }
 
-    /// Returns the width of a column's longest word. Words are never broken, since part of a number
-    /// would read as another number.
-    fn longest_word(&self, index: usize) -> usize {
-        let mut longest = self.columns[index].name().chars().count();
-        for cell in self.rows.iter().map(|row| &row[index]) {
-            if cell.len() > longest {
-                let words = cell.split(' ').filter(|word| word.len() > longest);
-                longest = words.map(|word| word.chars().count()).fold(longest, usize::max);
-            }
-        }
-        longest
-    }
-
-    /// Returns the width that each column would have without a limit.
-    fn natural(&self) -> Vec<usize> {
-        let width = |index: usize, column: &Column| {
-            let cells = self.rows.iter().map(|row| column.width_for(&row[index]));
-            cells.max().unwrap_or(0).max(column.name().chars().count())
-        };
-        self.columns.iter().enumerate().map(|(index, column)| width(index, column)).collect()
-    }
-
-    /// Returns the widths of the first `columns` columns. Text columns share the space that the
-    /// others leave.
-    fn widths(&self, columns: usize) -> Vec<usize> {
-        let mut widths = self.natural();
-        widths.truncate(columns);
-        let is_text =
-            |index: &usize| matches!(self.columns[*index], Column::Text(_) | Column::Prose(_));
-        let mut texts: Vec<_> = (0..widths.len()).filter(is_text).collect();
-        texts.sort_by_key(|index| widths[*index]);
-        let wanted: usize = texts.iter().map(|index| widths[*index]).sum();
-        let mut remaining = self.limit.saturating_sub(total(widths.iter().copied()) - wanted);
-        for (done, index) in texts.iter().enumerate() {
-            let share = (remaining / (texts.len() - done)).max(self.longest_word(*index));
-            widths[*index] = widths[*index].min(share);
-            remaining = remaining.saturating_sub(widths[*index]);
-        }
-        widths
-    }
-
-    /// Returns the number of inline columns: all, or all but a final prose column that has too
-    /// little space.
-    fn inline_columns(&self) -> usize {
-        let count = self.columns.len();
-        match self.columns.last() {
-            Some(Column::Prose(_)) if count > 1 => {
-                let (width, natural) = (self.widths(count)[count - 1], self.natural()[count - 1]);
-                if width < INLINE_PROSE_MIN.min(natural) { count - 1 } else { count }
-            }
-            _ => count,
-        }
-    }
-
-    /// Appends the lines of a row to `text`.
-    fn push_row(&self, text: &mut String, widths: &[usize], cells: &[String]) {
-        let mut rests: Vec<_> = cells.iter().map(|cell| Some(cell.as_str())).collect();
-        while rests.iter().any(Option::is_some) {
-            let parts = rests.iter_mut().zip(widths).zip(&self.columns);
-            let parts = parts.map(|((rest, width), column)| match column {
-                Column::Id(_) => rest.take().unwrap_or_default(),
-                _ => next_line(rest, *width).unwrap_or_default(),
-            });
-            push_line(text, &self.columns, widths, parts);
-            text.push('\n');
-        }
+    /// Takes `cell` as a trait object, so that it is compiled once for a row type and not for each column.
+    fn add(&mut self, title: &'static str, style: Style, cell: &dyn Fn(&'a R) -> String) {
+        let escaped =
+            |text: String| if escape::is_plain(&text) { text } else { escape::line(&text) };
+        let cells = self.rows.iter().map(cell).map(escaped).collect();
+        self.columns.push(Column { title, style, cells });
     }
 }
 
-/// Returns the width of a line with these column widths, including the gaps.
-fn total(widths: impl ExactSizeIterator<Item = usize>) -> usize {
-    let gaps = widths.len().saturating_sub(1) * GAP.len();
-    widths.sum::<usize>() + gaps
-}
-
-/// Formats one line of aligned cells.
-pub(crate) fn line<'a>(
-    columns: &[Column],
-    widths: &[usize],
-    cells: impl Iterator<Item = &'a str>,
-) -> String {
-    let mut text = String::new();
-    push_line(&mut text, columns, widths, cells);
-    text
-}
-
-fn push_line<'a>(
-    text: &mut String,
-    columns: &[Column],
-    widths: &[usize],
-    cells: impl Iterator<Item = &'a str>,
-) {
-    let start = text.len();
-    for ((column, width), cell) in columns.iter().zip(widths).zip(cells) {
-        let padding = &PADDING[..PADDED_MAX.min(*width).saturating_sub(cell.chars().count())];
-        match column {
-            Column::Left(_) | Column::Id(_) | Column::Text(_) | Column::Prose(_) => {
-                text.extend([cell, padding, GAP]);
-            }
-            Column::Right(_) => text.extend([padding, cell, GAP]),
-        }
-    }
-    text.truncate(start + text[start..].trim_end().len());
-}
-
-/// Splits off the next line of a text that is wrapped at spaces. It is wider than `width` only if a single word is.
-fn next_line<'a>(rest: &mut Option<&'a str>, width: usize) -> Option<&'a str> {
-    let text = rest.take()?.trim_start_matches(' ');
-    if text.len() <= width {
-        return Some(text);
-    }
-    let Some((beyond, _)) = text.char_indices().nth(width) else { return Some(text) };
-
-    let first_too_far = || Some(beyond + text[beyond..].find(' ')?);
-    let last_within =
-        if text[beyond..].starts_with(' ') { None } else { text[..beyond].rfind(' ') };
-    let Some(space) = last_within.or_else(first_too_far) else { return Some(text) };
-    *rest = Some(&text[space + 1..]);
-    Some(&text[..space])
-}
-
-impl Column {
-    /// Returns how wide a cell makes this column.
-    pub(super) fn width_for(self, cell: &str) -> usize {
-        let width = cell.chars().count();
-        if matches!(self, Self::Id(_)) && width > ALIGNED_ID_MAX { 0 } else { width }
-    }
-
-    pub(super) const fn name(self) -> &'static str {
-        match self {
-            Self::Left(name)
-            | Self::Id(name)
-            | Self::Right(name)
-            | Self::Text(name)
-            | Self::Prose(name) => name,
-        }
-    }
-}
-
-impl fmt::Display for Table {
+impl<R> Display for Table<'_, R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let inline_columns = self.inline_columns();
-        let widths = self.widths(inline_columns);
-        writeln!(f, "{}", line(&self.columns, &widths, self.names()))?;
-        let mut text = String::new();
-        for row in &self.rows {
-            let (inline, below) = row.split_at(inline_columns);
-            text.clear();
-            self.push_row(&mut text, &widths, inline);
-            f.write_str(&text)?;
-
-            let mut below = below.first().map(String::as_str).filter(|text| !text.is_empty());
-            while let Some(line) = next_line(&mut below, self.limit - INDENT) {
-                writeln!(f, "{:INDENT$}{line}", "")?;
-            }
-        }
-        Ok(())
+        layout::write(f, &self.shown(), self.limit)
     }
+}
+
+/// Returns the cells of a row in all its columns.
+#[cfg(test)]
+pub(crate) fn cells<R: Row>(row: &R) -> Vec<String> {
+    let table = Table::of(std::slice::from_ref(row));
+    table.columns.into_iter().flat_map(|column| column.cells).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const COLUMNS: &[Column] = &[Column::Left("NAME"), Column::Right("N"), Column::Left("STATE")];
+    fn table<'a>(rows: &'a [[&'a str; 3]]) -> Table<'a, [&'a str; 3]> {
+        let mut table = Table::new(rows);
+        table.left("NAME", |row| row[0]);
+        table.right("N", |row| row[1]);
+        table.left("STATE", |row| row[2]);
+        table
+    }
 
     #[test]
     fn columns_are_aligned_and_lines_have_no_trailing_space() {
-        let mut table = Table::new(COLUMNS);
-        table.push(vec!["a".into(), "12345".into(), "up".into()]);
-        table.push(vec!["größer".into(), "1".into(), String::new()]);
         assert_eq!(
-            table.to_string(),
+            table(&[["a", "12345", "up"], ["größer", "1", ""]]).to_string(),
             "NAME        N  STATE\n\
              a       12345  up\n\
              größer      1\n"
@@ -258,50 +157,59 @@ mod tests {
 
     #[test]
     fn a_huge_cell_stays_whole_and_does_not_inflate_other_rows() {
-        let mut table = Table::new(COLUMNS);
-        for name in ["k".repeat(70_000), "short".into()] {
-            table.push(vec![name, "1".into(), "up".into()]);
-        }
-        let lengths: Vec<_> = table.to_string().lines().map(str::len).collect();
-        assert_eq!(lengths, [PADDED_MAX + 10, 70_007, PADDED_MAX + 7]);
+        let shown = table(&[[&"k".repeat(70_000), "1", "up"], ["short", "1", "up"]]).to_string();
+        let lengths: Vec<_> = shown.lines().map(str::len).collect();
+        assert_eq!(lengths, [layout::PADDED_MAX + 10, 70_007, layout::PADDED_MAX + 7]);
     }
 
     #[test]
     fn a_long_id_stays_on_one_line_and_widens_no_other_row() {
         let long = "a b ".repeat(60);
-        let mut table = Table::new(&[Column::Id("ID"), Column::Text("WHY")]);
-        for id in ["s/a", &long] {
-            table.push(vec![id.to_owned(), "it waits".into()]);
-        }
+        let ids = ["s/a", &long];
+        let mut table = Table::new(&ids);
+        table.id("ID", |id| id);
+        table.text("WHY", |_| "it waits");
         assert_eq!(table.to_string(), format!("ID   WHY\ns/a  it waits\n{long}  it waits\n"));
     }
 
     #[test]
     fn an_empty_table_has_a_header() {
-        assert_eq!(Table::new(COLUMNS).to_string(), "NAME  N  STATE\n");
+        assert_eq!(table(&[]).to_string(), "NAME  N  STATE\n");
     }
 
     #[test]
     fn columns_that_can_be_spared_are_left_out_when_there_is_no_room() {
-        let table = |name: &str| {
-            let mut table = Table::new(COLUMNS);
-            table.push(vec![name.to_owned(), "1".into(), "s".repeat(40)]);
-            table
+        let header = |name: &str, limit| {
+            let rows = [[name, "1", &"s".repeat(40)]];
+            let mut table = Table { limit, ..table(&rows) };
+            table.optional(&["STATE", "N"]);
+            table.shown().iter().map(|column| column.title).collect::<Vec<_>>()
         };
-        let header =
-            |table: Table| table.drop_optional(&["STATE", "N"]).names().collect::<Vec<_>>();
-        assert_eq!(header(table("short")), ["NAME", "N", "STATE"]);
-        assert_eq!(header(table(&"n".repeat(40))), ["NAME", "N"]);
-        assert_eq!(header(table(&"n".repeat(40)).wide()), ["NAME", "N", "STATE"]);
-        assert_eq!(header(table(&"n".repeat(90))), ["NAME"]);
+        assert_eq!(header("short", WIDTH), ["NAME", "N", "STATE"]);
+        assert_eq!(header(&"n".repeat(40), WIDTH), ["NAME", "N"]);
+        assert_eq!(header(&"n".repeat(40), usize::MAX), ["NAME", "N", "STATE"]);
+        assert_eq!(header(&"n".repeat(90), WIDTH), ["NAME"]);
+    }
+
+    #[test]
+    fn a_remark_column_without_text_is_left_out() {
+        for (state, expected) in
+            [("", "NAME  N\na     1\n"), ("up", "NAME  N  STATE\na     1  up\n")]
+        {
+            let rows = [["a", "1", state]];
+            let mut table = table(&rows);
+            table.remark("STATE");
+            assert_eq!(table.to_string(), expected);
+        }
     }
 
     const LONG: &str =
         "a sentence of some words, and then some more of them, to fill its line well";
 
-    fn explained(name: &str) -> Table {
-        let mut table = Table::new(&[Column::Left("NAME"), Column::Prose("WHY")]);
-        table.push(vec![name.to_owned(), LONG.to_owned()]);
+    fn explained(name: &str) -> Table<'static, ()> {
+        let mut table = Table::new(&[()]);
+        table.left("NAME", |()| name);
+        table.prose("WHY", |()| LONG);
         table
     }
 
@@ -319,13 +227,6 @@ mod tests {
             )
         );
         assert_eq!(explained("x").wide().to_string().lines().count(), 2);
-        let wrap = |text, width| {
-            let mut rest = Some(text);
-            std::iter::from_fn(|| next_line(&mut rest, width)).collect::<Vec<_>>()
-        };
-        assert_eq!(wrap("ab abcdefgh c", 3), ["ab", "abcdefgh", "c"]);
-        assert_eq!(wrap("äö ü  ß", 4), ["äö ü", "ß"]);
-        assert_eq!(wrap("", 4), [""]);
     }
 
     #[test]

@@ -1,6 +1,8 @@
-//! Text helpers for table cells: single-line, and truncated when long.
+//! Formats values for table cells and messages.
 
-use quorate_core::internal::invisible_character;
+use std::fmt::Display;
+
+use quorate_core::{Resources, internal::invisible_character};
 
 use super::escape;
 
@@ -43,8 +45,7 @@ pub(crate) fn id(id: &str) -> String {
 
 /// Formats the fencing token of a row's epoch, or a dash.
 pub(crate) fn token(epoch: Option<&str>) -> String {
-    let token = epoch.and_then(quorate_core::Epoch::parse).map(|epoch| epoch.token().to_string());
-    or_dash(token.as_deref())
+    or_dash(epoch.and_then(quorate_core::Epoch::parse).map(|epoch| epoch.token()))
 }
 
 /// Formats a number with its noun: `1 key`, `2 keys`, `2 processes`.
@@ -63,9 +64,30 @@ pub(crate) fn job(user: &str, host: &str, program: &str) -> String {
     format!("{user}{at}{host} {program}").trim().to_owned()
 }
 
-/// Returns the text, or a dash if it is absent.
-pub(crate) fn or_dash(text: Option<&str>) -> String {
-    text.unwrap_or("-").to_owned()
+/// Formats a value, or a dash if it is absent.
+pub(crate) fn or_dash(value: Option<impl Display>) -> String {
+    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
+}
+
+/// Returns the text, or a dash if it is empty.
+pub(super) fn dash_if_empty(text: &str) -> String {
+    or_dash((!text.is_empty()).then_some(text))
+}
+
+/// Formats names with their values, such as `cpu=4 gpu=1`.
+pub(super) fn pairs(all: impl IntoIterator<Item = (impl Display, impl Display)>) -> String {
+    let parts: Vec<_> = all.into_iter().map(|(name, value)| format!("{name}={value}")).collect();
+    parts.join(" ")
+}
+
+/// Formats amounts of resources, or a dash if there are none.
+pub(super) fn amounts(resources: &Resources) -> String {
+    dash_if_empty(&pairs(resources.iter()))
+}
+
+/// Formats parts per million, such as `33.3%`.
+pub(super) fn percent(ppm: u64) -> String {
+    format!("{}.{}%", ppm / 10_000, ppm % 10_000 / 1_000)
 }
 
 #[cfg(test)]

@@ -4,58 +4,51 @@
 
 use std::collections::BTreeMap;
 
-use quorate_client::FoundWorker;
-use quorate_json::values::WorkerRow;
+use quorate_client::{FoundWorker, internal::Observations};
+use quorate_json::values::{WorkerRow, WorkerSummaryRow};
 use serde::Serialize;
 
 use super::{
-    Column::{self, Left, Right},
-    Row,
-    records::{pairs, percent},
-    text,
+    Row, Table,
+    text::{amounts, dash_if_empty, or_dash, pairs, percent},
 };
 
-pub(crate) fn worker_row(found: &FoundWorker) -> WorkerRow {
-    let row = WorkerRow::new(&found.name, &found.worker.value, found.load_ppm, found.partitions);
-    WorkerRow { units: found.units.clone(), ..row }
+/// Builds the row of a worker. It has the usage of its partitions if any worker has reported loads.
+pub(crate) fn worker_row(found: FoundWorker, loads: &Observations) -> WorkerSummaryRow {
+    let worker = WorkerRow::new(found.name.as_str(), &found.worker.value);
+    let mut row = WorkerSummaryRow::new(worker, found.units, found.load_ppm, found.partitions);
+    if !loads.is_empty() {
+        let (_, usage) = loads.get(found.name.as_str()).cloned().unwrap_or_default();
+        row.observed_usage = Some(usage);
+    }
+    row
 }
 
 /// Formats a worker's capacity. A resource with named units lists them.
-fn capacity(row: &WorkerRow) -> String {
-    let mut amounts: BTreeMap<&str, String> =
-        row.capacity.iter().map(|(name, amount)| (name.as_str(), amount.to_string())).collect();
+fn capacity(row: &WorkerSummaryRow) -> String {
+    let capacity = row.worker.capacity.iter();
+    let mut amounts: BTreeMap<_, _> =
+        capacity.map(|(name, amount)| (name, amount.to_string())).collect();
     for (resource, names) in &row.units {
-        amounts.insert(resource.as_str(), format!("[{}]", names.join(",")));
+        amounts.insert(resource, format!("[{}]", names.join(",")));
     }
-    if amounts.is_empty() { "-".to_owned() } else { pairs(&amounts) }
+    dash_if_empty(&pairs(amounts))
 }
 
-impl Row for WorkerRow {
-    const COLUMNS: &'static [Column] = &[
-        Left("NAME"),
-        Left("STATE"),
-        Left("SESSION"),
-        Right("PARTITIONS"),
-        Right("LOAD"),
-        Left("ADDRESS"),
-        Left("CAPACITY"),
-        Left("LABELS"),
-    ];
-    const SPARE: &'static [&'static str] = &["CAPACITY", "LABELS", "SESSION"];
-
-    fn cells(&self) -> Vec<String> {
-        let labels = self.labels.iter().map(|(name, value)| format!("{name}={value}"));
-        let labels = labels.collect::<Vec<_>>().join(" ");
-        vec![
-            self.name.clone(),
-            self.state.to_owned(),
-            text::or_dash(self.session.as_deref()),
-            self.partitions.to_string(),
-            percent(self.load_ppm),
-            self.address.clone(),
-            capacity(self),
-            text::or_dash(Some(labels.as_str()).filter(|labels| !labels.is_empty())),
-        ]
+impl Row for WorkerSummaryRow {
+    fn columns(table: &mut Table<'_, Self>) {
+        table.left("NAME", |row| &row.worker.name);
+        table.left("STATE", |row| row.worker.state);
+        table.left("SESSION", |row| or_dash(row.worker.session.as_ref()));
+        table.right("PARTITIONS", |row| row.partitions);
+        table.right("LOAD", |row| percent(row.load_ppm));
+        if table.rows.iter().flat_map(|row| &row.observed_usage).any(|usage| !usage.is_empty()) {
+            table.left("USAGE", |row| or_dash(row.observed_usage.as_ref().map(amounts)));
+        }
+        table.left("ADDRESS", |row| &row.worker.address);
+        table.left("CAPACITY", capacity);
+        table.left("LABELS", |row| dash_if_empty(&pairs(&row.worker.labels)));
+        table.optional(&["CAPACITY", "LABELS", "SESSION", "USAGE"]);
     }
 }
 
@@ -158,24 +151,25 @@ impl WorkerEvent {
 
 #[cfg(test)]
 mod tests {
+    use quorate_core::fixtures::name;
+
     use super::*;
+    use crate::output::table::cells;
 
     #[test]
     fn a_worker_is_a_row() {
-        let row = WorkerRow {
+        let worker = WorkerRow {
             name: "w1".into(),
             address: "127.0.0.1:7400".into(),
             state: "active",
             session: Some("1.7".into()),
-            capacity: [("cpu_millis".to_owned(), 4_000), ("gpu".to_owned(), 2)].into(),
-            units: [(quorate_core::Name::new("gpu").unwrap(), vec!["0".into(), "1".into()])].into(),
+            capacity: [(name("cpu_millis"), 4_000), (name("gpu"), 2)].into_iter().collect(),
             labels: [("zone".to_owned(), "a".to_owned())].into(),
-            components: Vec::new(),
-            load_ppm: 500_000,
-            partitions: 3,
         };
+        let units = [(name("gpu"), vec!["0".into(), "1".into()])].into();
+        let row = WorkerSummaryRow::new(worker, units, 500_000, 3);
         assert_eq!(
-            row.cells(),
+            cells(&row),
             [
                 "w1",
                 "active",

@@ -2,6 +2,7 @@
 //!
 //! A response's header is flattened into its other fields, like `revision` with `--output json`.
 //! Unset fields are null, and a oneof shows only the variant that is set. An object's fields are sorted by name.
+//! A message that holds a record is the exception: it is decoded, and written as the row that the command line shows too.
 //!
 //! Invariant: the text is written straight from the encoding. A decoded message or a tree of JSON values would take many
 //! times the memory of the text, and most of the time of a large list.
@@ -21,7 +22,10 @@ use super::{
     wire::{Encoded, Fields, malformed},
     write,
 };
-use crate::{bytes_field::BASE64_SUFFIX, values::view};
+use crate::{
+    bytes_field::BASE64_SUFFIX,
+    values::{GrantRow, view},
+};
 
 /// The field of a page that is not one of its list's.
 const PAGE_TOKEN: &str = "next_page_token";
@@ -66,10 +70,10 @@ pub(super) fn message(
         Shape::Resume => write(json, &resume_token(&typed(encoded)?)),
         Shape::Fields | Shape::Key | Shape::Selector => match descriptor.name() {
             "Record" => rows::listed(json, typed(encoded)?)?,
-            "WorkerSummary" => write(json, &rows::worker(typed(encoded)?)?),
-            "PoolSummary" => write(json, &rows::pool(typed(encoded)?)?),
+            "WorkerSummary" => rows::worker(json, typed(encoded)?)?,
+            "PoolSummary" => rows::pool(json, typed(encoded)?)?,
             "Route" => write(json, &view::route(&typed::<v1::Route>(encoded)?.try_into()?)),
-            "Grant" => write(json, &view::grant(&typed::<v1::Grant>(encoded)?.try_into()?)),
+            "Grant" => write(json, &GrantRow::new(&typed::<v1::Grant>(encoded)?.try_into()?)),
             "Path" => write(json, &view::path(&typed::<v1::Path>(encoded)?.try_into()?)),
             _ => object(json, descriptor, encoded, None)?,
         },

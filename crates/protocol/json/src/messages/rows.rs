@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_core::{Key, Name, PoolPolicy, Record, Revision, Versioned};
+use quorate_core::{Key, Record, Revision, TypedRecord, Versioned};
 use quorate_proto::{
     ConvertError,
     convert::{
@@ -14,19 +14,27 @@ use quorate_proto::{
     v1,
 };
 use serde::{Serialize, Serializer, ser::SerializeMap as _};
-use serde_json::{Map, Value, json};
+use serde_json::json;
 
 use super::write;
 use crate::{
     bytes_field,
     changes::serialize_value,
     values::{
-        ConnectionRow, PoolRow, PoolUse, TenantUse, WorkerRow, partition::PartitionValue,
-        record_value,
+        ConnectionRow, PartitionRow, PoolSummaryRow, PoolUse, TenantUse, WorkerRow,
+        WorkerSummaryRow, record_value,
     },
 };
 
-type Object = Map<String, Value>;
+/// A row in a list, with the revisions of its record.
+#[derive(Serialize)]
+struct Listed<R> {
+    #[serde(flatten)]
+    row: R,
+    created: Revision,
+    modified: Revision,
+    version: u64,
+}
 
 /// A record of any kind, with its key and revisions.
 struct Stored<'a> {
@@ -88,85 +96,52 @@ pub(super) fn listed(json: &mut Vec<u8>, record: v1::Record) -> Result<(), Conve
         _ => 0,
     };
     let ((key, record), status) = read_with_status(record)?;
-    if let Record::Partition(partition) = &record.value
-        && let Some(id) = key.as_partition()
-    {
-        write(json, &PartitionValue::new(&id, partition).with_revisions(&record));
-        return Ok(());
-    }
-
-    let fields = match (&record.value, key.as_connection()) {
-        (Record::Connection(connection), Some(id)) if state != 0 => {
-            json!(ConnectionRow::with(&id, connection, status.as_ref()))
+    match TypedRecord::new(&key, &record.value) {
+        TypedRecord::Partition(Some(id), partition) => {
+            write_listed(json, PartitionRow::new(&id, partition), &record);
         }
-        (value, _) => record_value(&key, value),
-    };
-    write(json, &merged(fields, &key, &record));
+        TypedRecord::Connection(Some(id), connection) if state != 0 => {
+            write_listed(json, ConnectionRow::with(&id, connection, status.as_ref()), &record);
+        }
+        _ => match record_value(&key, &record.value) {
+            fields if fields.is_object() => write_listed(json, fields, &record),
+            value => write_listed(json, json!({ "key": key.text(), "value": value }), &record),
+        },
+    }
     Ok(())
 }
 
-/// Adds a record's revisions to its fields. A value that is not an object is wrapped together with
-/// its key.
-fn merged<T>(fields: Value, key: &Key, record: &Versioned<T>) -> Value {
-    let object = match fields {
-        Value::Object(object) => object,
-        other => [("key".to_owned(), key.text().into()), ("value".to_owned(), other)]
-            .into_iter()
-            .collect(),
-    };
-    with_revisions(object, record).into()
-}
-
-fn with_revisions<T>(mut object: Object, record: &Versioned<T>) -> Object {
-    for (name, number) in [
-        ("created", record.created.get()),
-        ("modified", record.modified.get()),
-        ("version", record.version),
-    ] {
-        object.insert(name.to_owned(), number.into());
-    }
-    object
-}
-
-pub(super) fn worker(summary: v1::WorkerSummary) -> Result<Value, ConvertError> {
+pub(super) fn worker(json: &mut Vec<u8>, summary: v1::WorkerSummary) -> Result<(), ConvertError> {
     let (key, record) = keyed_record(summary.worker.unwrap_or_default())?;
-    let name = name(&key.text(), "worker")?;
-    let fields = match &record.value {
-        Record::Worker(worker) => {
-            let row = WorkerRow::new(&name, worker, summary.load_ppm, summary.partitions);
-            json!(WorkerRow { units: read_units(summary.units, "units")?, ..row })
-        }
-        other => record_value(&key, other),
+    let Record::Worker(worker) = &record.value else {
+        return Err(ConvertError::new("worker", "must be a worker"));
     };
-    Ok(merged(fields, &key, &record))
+
+    let worker = WorkerRow::new(&key.text(), worker);
+    let units = read_units(summary.units, "units")?;
+    let row = WorkerSummaryRow::new(worker, units, summary.load_ppm, summary.partitions);
+    write_listed(json, row, &record);
+    Ok(())
 }
 
-pub(super) fn pool(summary: v1::PoolSummary) -> Result<Value, ConvertError> {
+pub(super) fn pool(json: &mut Vec<u8>, summary: v1::PoolSummary) -> Result<(), ConvertError> {
     let (key, record) = keyed_record(summary.pool.unwrap_or_default())?;
-    let pool_name = name(&key.text(), "pool")?;
-    let Record::Pool(pool) = &record.value else { return Ok(record_value(&key, &record.value)) };
-    let tenant = |(text, tenant): (String, v1::TenantUse)| {
-        let granted = resources(tenant.granted, "tenants")?;
-        Ok((name(&text, "tenants")?, TenantUse { granted, allocations: tenant.allocations }))
+    let Record::Pool(pool) = &record.value else {
+        return Err(ConvertError::new("pool", "must be a pool"));
     };
-    let in_use = PoolUse {
-        granted: resources(summary.granted, "granted")?,
-        grants: summary.grants,
-        waiting: summary.waiting,
-        tenants: summary
-            .tenants
-            .into_iter()
-            .map(tenant)
-            .collect::<Result<BTreeMap<Name, _>, ConvertError>>()?,
-    };
-    let mut fields = json!(PoolRow::new(&pool_name, pool, &in_use));
-    let PoolPolicy { grace_ms, starving_after_ms, idle_timeout_ms } = pool.policy;
-    for (name, number) in [
-        ("grace_ms", grace_ms),
-        ("starving_after_ms", starving_after_ms),
-        ("idle_timeout_ms", idle_timeout_ms),
-    ] {
-        fields[name] = number.into();
+
+    let mut tenants = BTreeMap::new();
+    for (tenant, v1::TenantUse { granted, allocations }) in summary.tenants {
+        let granted = resources(granted, "tenants")?;
+        tenants.insert(name(&tenant, "tenants")?, TenantUse { granted, allocations });
     }
-    Ok(merged(fields, &key, &record))
+    let granted = resources(summary.granted, "granted")?;
+    let in_use = PoolUse { granted, grants: summary.grants, waiting: summary.waiting, tenants };
+    write_listed(json, PoolSummaryRow::new(&key.text(), pool, &in_use), &record);
+    Ok(())
+}
+
+fn write_listed(json: &mut Vec<u8>, row: impl Serialize, record: &Versioned<Record>) {
+    let Versioned { created, modified, version, .. } = *record;
+    write(json, &Listed { row, created, modified, version });
 }

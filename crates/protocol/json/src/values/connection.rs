@@ -3,11 +3,10 @@
 use std::collections::BTreeMap;
 
 use quorate_core::{
-    Connection, ConnectionId, ConnectionPolicy, ConnectionStatus, streams::view::PathId,
+    Connection, ConnectionId, ConnectionPolicy, ConnectionStatus, ProcessEdge,
+    streams::view::PathId,
 };
 use serde::Serialize;
-
-use super::network::EdgeRow;
 
 /// A connection between two partitions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -26,7 +25,7 @@ pub struct ConnectionRow {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state: Option<&'static str>,
     /// The process edges that the connection carries.
-    pub process_edges: Vec<EdgeRow>,
+    pub process_edges: Vec<ProcessEdge>,
     /// The status details, or `None` if the row was built without them.
     #[serde(flatten)]
     pub status: Option<StatusRow>,
@@ -85,7 +84,7 @@ impl ConnectionRow {
     pub fn new(id: &ConnectionId, connection: &Connection) -> Self {
         Self {
             edges: connection.edges.len(),
-            process_edges: connection.edges.iter().map(EdgeRow::new).collect(),
+            process_edges: connection.edges.clone(),
             policy: policy(&connection.policy),
             ..Self::between(&id.clone().into())
         }
@@ -130,7 +129,7 @@ pub(super) fn policy(policy: &ConnectionPolicy) -> BTreeMap<&'static str, u64> {
 #[cfg(test)]
 mod tests {
     use quorate_core::{
-        ConnectionEnd, ConnectionState, Epoch, Name, ProcessEdge, RestoreEpoch, Revision, SessionId,
+        ConnectionEnd, ConnectionState, Epoch, Name, RestoreEpoch, Revision, SessionId,
     };
 
     use super::*;

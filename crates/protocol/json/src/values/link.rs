@@ -3,6 +3,8 @@
 use quorate_core::{Edge, EdgeId, Link, LinkEnd, LinkId, LinkState, Name};
 use serde_json::{Value, json};
 
+use super::unless_empty;
+
 pub(super) fn value(id: &LinkId, link: &Link) -> Value {
     json!({
         "id": id.to_string(),
@@ -31,6 +33,6 @@ fn end(worker: &Name, end: &LinkEnd) -> Value {
         "address": end.address,
         "state": end.state.as_str(),
         "since_ms": (end.state != LinkState::Unknown).then_some(end.since_ms),
-        "error": Some(&end.error).filter(|it| !it.is_empty()),
+        "error": unless_empty(&end.error),
     })
 }

@@ -1,32 +1,37 @@
-//! The JSON form of record values.
+//! The JSON form of records.
+//!
+//! A record's fields are declared once, in its row. Change streams show that row. A list shows the same row, flattened into
+//! a summary row if the list adds something. The HTTP API and `--output json` share these rows, and tables read them too.
+//! A small record that no table shows has a `json!` literal in place of a row.
 
 mod access;
 mod alert;
+mod allocation;
 mod connection;
 mod link;
 mod network;
-pub(crate) mod partition;
+mod partition;
 mod pool;
 mod replicas;
 pub(crate) mod view;
 mod worker;
 
-use std::{collections::BTreeMap, fmt::Display};
+use std::fmt::Display;
 
-use quorate_core::{Key, Record, Resources, TypedRecord};
+use quorate_core::{Key, Record, TypedRecord};
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
 
-use self::partition::PartitionValue;
 pub use self::{
     access::{AccountRow, RoleRow, TokenRow},
     alert::AlertRow,
+    allocation::{AllocationRow, GrantRow},
     connection::{ConnectionRow, StatusRow},
-    network::{EdgeRow, ProcessRow, network_value},
+    network::{ProcessRow, network_value},
     partition::PartitionRow,
-    pool::{AllocationRow, PoolRow, PoolUse, TenantRow, TenantUse},
+    pool::{PoolRow, PoolSummaryRow, PoolUse, TenantSummaryRow, TenantUse},
     view::route as route_value,
-    worker::WorkerRow,
+    worker::{WorkerRow, WorkerSummaryRow},
 };
 
 /// Serializes a value as its text.
@@ -47,7 +52,7 @@ impl Serialize for RecordValue<'_> {
             TypedRecord::Route(_, route) => view::route(route).serialize(serializer),
             TypedRecord::Path(_, path) => view::path(path).serialize(serializer),
             TypedRecord::Partition(Some(id), partition) => {
-                PartitionValue::new(&id, partition).serialize(serializer)
+                PartitionRow::new(&id, partition).serialize(serializer)
             }
             _ => record_value(self.0, self.1).serialize(serializer),
         }
@@ -78,7 +83,7 @@ pub fn record_value(key: &Key, record: &Record) -> Value {
             "initial_count": (!set.is_named).then_some(set.initial_count),
             "resized": set.is_resized,
             "options": set.ownership,
-            "needs": amounts(&set.needs),
+            "needs": set.needs,
             "requires": set.requires,
             "pool": set.pool,
             "tenant": set.tenant,
@@ -102,12 +107,12 @@ pub fn record_value(key: &Key, record: &Record) -> Value {
             "partition": text,
             "status": status.state.as_str(),
             "worker": status.worker,
-            "error": Some(&status.error).filter(|it| !it.is_empty()),
+            "error": unless_empty(&status.error),
             "failures": status.failures,
         }),
         TypedRecord::AllocationStatus(_, status) => json!({
             "allocation": text,
-            "leased": amounts(&status.leased),
+            "leased": status.leased,
             "units": status.units,
             "cause": status.cause.map(|it| it.as_str()),
             "job": status.job.as_ref().map(|it| json!({ "user": it.user, "host": it.host, "program": it.program })),
@@ -115,7 +120,7 @@ pub fn record_value(key: &Key, record: &Record) -> Value {
         TypedRecord::PoolUnits(_, pool) => json!({ "pool": text, "units": pool.units }),
         TypedRecord::Replicas(_, it) => replicas::value(&text, it),
         TypedRecord::Route(_, it) => json!(view::route(it)),
-        TypedRecord::Grant(_, it) => view::grant(it),
+        TypedRecord::Grant(_, it) => json!(GrantRow::new(it)),
         TypedRecord::Path(_, it) => json!(view::path(it)),
         TypedRecord::Link(id, link) => id.map_or(Value::Null, |id| link::value(&id, link)),
         TypedRecord::Member(_, member) => json!({
@@ -146,7 +151,7 @@ pub fn record_value(key: &Key, record: &Record) -> Value {
         TypedRecord::Setting(_, value) => value.into(),
         TypedRecord::Network(_, network) => network_value(network),
         TypedRecord::Partition(id, partition) => {
-            id.map_or(Value::Null, |id| json!(PartitionValue::new(&id, partition)))
+            id.map_or(Value::Null, |id| json!(PartitionRow::new(&id, partition)))
         }
         TypedRecord::Connection(id, connection) => {
             id.map_or(Value::Null, |id| json!(ConnectionRow::new(&id, connection)))
@@ -154,16 +159,15 @@ pub fn record_value(key: &Key, record: &Record) -> Value {
         TypedRecord::ConnectionStatus(id, status) => {
             id.map_or(Value::Null, |id| json!(StatusRow::with_id(&id, status)))
         }
-        TypedRecord::Pool(_, pool) => pool::value(&text, pool),
+        TypedRecord::Pool(_, pool) => json!(PoolRow::new(&text, pool, &pool.tenants)),
         TypedRecord::Allocation(id, allocation) => {
-            id.map_or(Value::Null, |id| pool::allocation_value(&id, allocation))
+            id.map_or(Value::Null, |id| json!(AllocationRow::new(&id, allocation)))
         }
-        TypedRecord::Worker(_, worker) => worker::value(&text, worker),
+        TypedRecord::Worker(_, worker) => json!(WorkerRow::new(&text, worker)),
     }
 }
 
-/// Converts resources to a map from resource name to amount.
-#[must_use]
-pub fn amounts(resources: &Resources) -> BTreeMap<String, u64> {
-    resources.iter().map(|(name, amount)| (name.to_string(), amount)).collect()
+/// Returns `None` for an empty text, which JSON shows as null.
+fn unless_empty(text: &str) -> Option<&str> {
+    (!text.is_empty()).then_some(text)
 }

@@ -2,30 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use quorate_core::{Network, Process, ProcessEdge};
+use quorate_core::{Network, Process, Resources};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::{amounts, connection::policy};
-
-/// An edge between two processes.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct EdgeRow {
-    /// The sending process.
-    pub from: String,
-    /// The receiving process.
-    pub to: String,
-    /// Declared traffic, bytes per second.
-    pub rate: u64,
-}
-
-impl EdgeRow {
-    /// Builds the row of an edge.
-    #[must_use]
-    pub fn new(edge: &ProcessEdge) -> Self {
-        Self { from: edge.from.to_string(), to: edge.to.to_string(), rate: edge.rate }
-    }
-}
+use super::connection::policy;
 
 /// A process of a network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -35,7 +16,7 @@ pub struct ProcessRow {
     /// The component that the process runs.
     pub component: String,
     /// The resources that each instance needs.
-    pub needs: BTreeMap<String, u64>,
+    pub needs: Resources,
     /// Minimum number of instances.
     pub parallelism_min: u32,
     /// Maximum number of instances.
@@ -55,7 +36,7 @@ impl ProcessRow {
         Self {
             id: process.id.to_string(),
             component: process.component.clone(),
-            needs: amounts(&process.needs),
+            needs: process.needs.clone(),
             parallelism_min: process.parallelism.min,
             parallelism_max: process.parallelism.max,
             requires: process.requires.clone(),
@@ -74,10 +55,10 @@ pub fn network_value(network: &Network) -> Value {
         "partitions": spec.policy.partitions,
         "strategy": spec.policy.strategy.as_str(),
         "shares": spec.policy.shares,
-        "pool": spec.policy.pool.as_ref().map(|name| name.as_str()),
-        "tenant": spec.policy.tenant.as_ref().map(|name| name.as_str()),
+        "pool": spec.policy.pool,
+        "tenant": spec.policy.tenant,
         "processes": spec.processes.iter().map(ProcessRow::new).collect::<Vec<_>>(),
-        "connections": spec.connections.iter().map(EdgeRow::new).collect::<Vec<_>>(),
+        "connections": spec.connections,
         "connection": policy(&spec.connection),
     })
 }

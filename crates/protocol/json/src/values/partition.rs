@@ -2,12 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use quorate_core::{
-    Epoch, Partition, PartitionId, Revision, Versioned, internal::shard_set::former,
-};
+use quorate_core::{Epoch, Partition, PartitionId, Resources, internal::shard_set::former};
 use serde::Serialize;
-
-use super::amounts;
 
 /// A partition of a shard set or network, for JSON output.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -19,7 +15,7 @@ pub struct PartitionRow {
     /// The ids of its processes.
     pub processes: Vec<String>,
     /// The total resources that its processes need.
-    pub demand: BTreeMap<String, u64>,
+    pub demand: Resources,
     /// Its share of the network's demand, parts per million.
     pub load_ppm: u64,
     /// The worker that owns it.
@@ -38,6 +34,8 @@ pub struct PartitionRow {
     pub requires: BTreeMap<String, String>,
     /// Anti-affinity groups: partitions that share one are placed on different workers.
     pub apart: Vec<String>,
+    /// The fencing token of the newest grant.
+    pub token: Option<i64>,
 }
 
 impl PartitionRow {
@@ -50,7 +48,7 @@ impl PartitionRow {
             id: id.to_string(),
             network: id.network.to_string(),
             processes: placed.iter().map(|process| process.id.to_string()).collect(),
-            demand: amounts(&partition.demand),
+            demand: partition.demand.clone(),
             load_ppm: partition.load_ppm,
             owner: partition.owner.as_ref().map(|owner| owner.worker.to_string()),
             epoch: partition.epoch.map(|epoch| epoch.to_string()),
@@ -60,79 +58,8 @@ impl PartitionRow {
             target: partition.target.as_ref().map(ToString::to_string),
             requires: partition.requires.clone(),
             apart: partition.apart.iter().map(ToString::to_string).collect(),
+            token: partition.epoch.map(Epoch::token),
         }
-    }
-}
-
-/// A partition's record: the fields of its row and its fencing token, in the order of their names.
-#[derive(Serialize)]
-pub(crate) struct PartitionValue {
-    apart: Vec<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    created: Option<Revision>,
-    demand: BTreeMap<String, u64>,
-    epoch: Option<String>,
-    id: String,
-    load_ppm: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    modified: Option<Revision>,
-    network: String,
-    owner: Option<String>,
-    parallelism: BTreeMap<String, u32>,
-    processes: Vec<String>,
-    requires: BTreeMap<String, String>,
-    session: Option<String>,
-    state: &'static str,
-    target: Option<String>,
-    token: Option<i64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    version: Option<u64>,
-}
-
-impl PartitionValue {
-    pub(crate) fn new(id: &PartitionId, partition: &Partition) -> Self {
-        // No `..`, so that a new field of the row cannot be forgotten here.
-        let PartitionRow {
-            id,
-            network,
-            processes,
-            demand,
-            load_ppm,
-            owner,
-            epoch,
-            state,
-            parallelism,
-            session,
-            target,
-            requires,
-            apart,
-        } = PartitionRow::new(id, partition);
-        let token = partition.epoch.map(Epoch::token);
-        Self {
-            apart,
-            created: None,
-            demand,
-            epoch,
-            id,
-            load_ppm,
-            modified: None,
-            network,
-            owner,
-            parallelism,
-            processes,
-            requires,
-            session,
-            state,
-            target,
-            token,
-            version: None,
-        }
-    }
-
-    /// Adds the revisions of the record, as in a list.
-    pub(crate) fn with_revisions<T>(self, record: &Versioned<T>) -> Self {
-        let Versioned { created, modified, version, .. } = *record;
-        Self { created: Some(created), modified: Some(modified), version: Some(version), ..self }
     }
 }
 
@@ -162,7 +89,7 @@ mod tests {
         let row = PartitionRow::new(&PartitionId::parse("net/0").unwrap(), &partition);
         assert_eq!(
             serde_json::to_string(&row).unwrap(),
-            r#"{"id":"net/0","network":"net","processes":["p1","p2"],"demand":{"cpu_millis":1500},"load_ppm":333333,"owner":null,"epoch":null,"state":"unassigned","parallelism":{"p1":1,"p2":2},"session":null,"target":null,"requires":{"zone":"a"},"apart":["g","h"]}"#
+            r#"{"id":"net/0","network":"net","processes":["p1","p2"],"demand":{"cpu_millis":1500},"load_ppm":333333,"owner":null,"epoch":null,"state":"unassigned","parallelism":{"p1":1,"p2":2},"session":null,"target":null,"requires":{"zone":"a"},"apart":["g","h"],"token":null}"#
         );
     }
 }

@@ -3,6 +3,8 @@
 use quorate_core::{Replicas, Standby};
 use serde_json::{Value, json};
 
+use super::unless_empty;
+
 pub(super) fn standby(it: &Standby) -> Value {
     json!({
         "worker": it.worker,
@@ -21,7 +23,7 @@ pub(super) fn value(partition: &str, replicas: &Replicas) -> Value {
         "target": replicas.target,
         "processes": replicas.processes.iter().map(|it| &it.id).collect::<Vec<_>>(),
         "standbys": replicas.standbys.iter().map(standby).collect::<Vec<_>>(),
-        "error": Some(&replicas.error).filter(|it| !it.is_empty()),
+        "error": unless_empty(&replicas.error),
         "shard_counts": replicas.shard_counts,
         "splits_into": replicas.splits_into,
         "parent": replicas.parent,

@@ -1,24 +1,17 @@
-//! The JSON form of the rows of views, which is the same in lists and in change streams.
+//! The JSON form of routes and paths, which is the same in lists and in change streams.
 //!
-//! There can be a million routes or paths, so they are serialized without a tree of values. Their fields are declared in the
-//! order of their names, which is the order of a tree.
+//! There can be a million of them, so their rows borrow what they show.
 
 use std::{borrow::Cow, collections::BTreeMap};
 
 use quorate_core::{
     Epoch, Name, PartitionId,
-    streams::view::{Endpoint, Grant, Path, PathId, Route},
+    streams::view::{Endpoint, Path, PathId, Route},
 };
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use super::{AsText, pool::allocation_value, replicas::standby};
-
-#[derive(Serialize)]
-struct EndpointValue<'a> {
-    address: &'a str,
-    worker: &'a Name,
-}
+use super::{AsText, replicas::standby, unless_empty};
 
 #[derive(Serialize)]
 struct RouteValue<'a> {
@@ -30,7 +23,7 @@ struct RouteValue<'a> {
     moving_to: Option<&'a Name>,
     name: Option<Cow<'a, str>>,
     named: bool,
-    owner: Option<EndpointValue<'a>>,
+    owner: Option<&'a Endpoint>,
     partition: AsText<&'a PartitionId>,
     served_by: AsText<&'a PartitionId>,
     shard_count: u32,
@@ -48,10 +41,10 @@ struct PathValue<'a> {
     attempts: u32,
     connection: AsText<&'a PathId>,
     error: Option<&'a str>,
-    receiver: Option<EndpointValue<'a>>,
+    receiver: Option<&'a Endpoint>,
     receiver_epoch: Option<AsText<Epoch>>,
     retry_at_ms: Option<u64>,
-    sender: Option<EndpointValue<'a>>,
+    sender: Option<&'a Endpoint>,
     sender_epoch: Option<AsText<Epoch>>,
     since_ms: Option<u64>,
     state: &'static str,
@@ -69,7 +62,7 @@ pub fn route(route: &Route) -> impl Serialize {
         moving_to: route.moving_to.as_ref(),
         name: route.is_named.then(|| route.partition.name()),
         named: route.is_named,
-        owner: route.owner.as_ref().map(endpoint),
+        owner: route.owner.as_ref(),
         partition: AsText(&route.partition),
         served_by: AsText(&route.served_by),
         shard_count: route.shard_count,
@@ -83,42 +76,17 @@ pub fn route(route: &Route) -> impl Serialize {
     }
 }
 
-/// Extends the allocation's own fields, with the names that `allocation list` has.
-pub(crate) fn grant(grant: &Grant) -> Value {
-    let job = grant.status.job.as_ref();
-    let mut value = allocation_value(&grant.id, &grant.allocation);
-    value["lease"] = json!(grant.status.is_lease());
-    value["units"] = json!(grant.status.units);
-    value["cause"] = json!(grant.status.cause.map(|it| it.as_str()));
-    value["user"] = json!(job.map(|it| &it.user));
-    value["host"] = json!(job.map(|it| &it.host));
-    value["program"] = json!(job.map(|it| &it.program));
-    value["started_ms"] = json!(grant.allocation.grant().map(|it| it.at_ms));
-    value["holder_label"] = json!(unless_empty(&grant.holder_label));
-    value["holder_account"] = json!(unless_empty(&grant.holder_account));
-    value["holder_worker"] = json!(grant.holder_worker);
-    value
-}
-
 pub(crate) fn path(path: &Path) -> impl Serialize {
     PathValue {
         attempts: path.attempts,
         connection: AsText(&path.connection),
         error: unless_empty(&path.error),
-        receiver: path.receiver.as_ref().map(endpoint),
+        receiver: path.receiver.as_ref(),
         receiver_epoch: path.receiver_epoch.map(AsText),
         retry_at_ms: Some(path.retry_at_ms).filter(|it| *it > 0),
-        sender: path.sender.as_ref().map(endpoint),
+        sender: path.sender.as_ref(),
         sender_epoch: path.sender_epoch.map(AsText),
         since_ms: path.state.map(|_| path.since_ms),
         state: path.state.map_or("pending", |it| it.as_str()),
     }
-}
-
-fn endpoint(endpoint: &Endpoint) -> EndpointValue<'_> {
-    EndpointValue { address: &endpoint.address, worker: &endpoint.worker }
-}
-
-fn unless_empty(text: &str) -> Option<&str> {
-    Some(text).filter(|it| !it.is_empty())
 }

@@ -3,16 +3,13 @@
 use std::collections::BTreeMap;
 
 use quorate_core::{
-    Name, Worker,
+    Resources, Worker,
     internal::{lease::Units, shard_set::shown_worker},
     registry::component::COMPONENT_LABEL,
 };
 use serde::Serialize;
-use serde_json::{Value, json};
 
-use super::amounts;
-
-/// A worker with its load and partition count, for JSON output.
+/// A worker's record.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct WorkerRow {
     /// The worker's name.
@@ -24,12 +21,20 @@ pub struct WorkerRow {
     /// The id of the worker's session.
     pub session: Option<String>,
     /// The worker's capacity, by resource.
-    pub capacity: BTreeMap<String, u64>,
+    pub capacity: Resources,
+    /// The worker's labels.
+    pub labels: BTreeMap<String, String>,
+}
+
+/// A worker in a list: its record, and what the coordinator derives from other records.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct WorkerSummaryRow {
+    /// The record, without the labels that name components.
+    #[serde(flatten)]
+    pub worker: WorkerRow,
     /// The names of the units of those resources that have any.
     #[serde(skip_serializing_if = "Units::is_empty")]
     pub units: Units,
-    /// The worker's labels, excluding those that name components.
-    pub labels: BTreeMap<String, String>,
     /// The components that the worker can run. Empty if it declares none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub components: Vec<String>,
@@ -37,51 +42,41 @@ pub struct WorkerRow {
     pub load_ppm: u64,
     /// Number of partitions that it owns.
     pub partitions: u32,
+    /// The usage that was reported for its partitions. `None` if reports were not read, or there are none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub observed_usage: Option<Resources>,
 }
 
 impl WorkerRow {
-    /// Builds the row of a worker with its load and partition count, and without named units.
+    /// Builds the row of a worker.
     #[must_use]
-    pub fn new(name: &Name, worker: &Worker, load_ppm: u64, partitions: u32) -> Self {
+    pub fn new(name: &str, worker: &Worker) -> Self {
         let worker = shown_worker(worker);
-        let (mut labels, mut components) = (BTreeMap::new(), Vec::new());
-        for (name, value) in &worker.labels {
-            match name.strip_prefix(COMPONENT_LABEL) {
-                Some(component) => components.push(component.to_owned()),
-                None => drop(labels.insert(name.clone(), value.clone())),
-            }
-        }
         Self {
-            name: name.to_string(),
+            name: name.to_owned(),
             address: worker.address.clone(),
             state: worker.state.as_str(),
             session: worker.session.map(|id| id.to_string()),
-            capacity: amounts(&worker.capacity),
-            units: Units::new(),
-            labels,
-            components,
-            load_ppm,
-            partitions,
+            capacity: worker.capacity.clone(),
+            labels: worker.labels.clone(),
         }
     }
 }
 
-/// Converts a worker's record to JSON.
-pub(super) fn value(name: &str, worker: &Worker) -> Value {
-    let worker = shown_worker(worker);
-    json!({
-        "name": name,
-        "address": worker.address,
-        "state": worker.state.as_str(),
-        "capacity": amounts(&worker.capacity),
-        "labels": worker.labels,
-        "session": worker.session.map(|id| id.to_string()),
-    })
+impl WorkerSummaryRow {
+    /// Adds a worker's named units, load and number of partitions to its row.
+    #[must_use]
+    pub fn new(mut worker: WorkerRow, units: Units, load_ppm: u64, partitions: u32) -> Self {
+        let named = worker.labels.keys().filter_map(|label| label.strip_prefix(COMPONENT_LABEL));
+        let components = named.map(str::to_owned).collect();
+        worker.labels.retain(|label, _| !label.starts_with(COMPONENT_LABEL));
+        Self { worker, units, components, load_ppm, partitions, observed_usage: None }
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use quorate_core::{Resources, RestoreEpoch, Revision, SessionId, WorkerState};
+    use quorate_core::{Name, RestoreEpoch, Revision, SessionId, WorkerState};
 
     use super::*;
 
@@ -96,7 +91,7 @@ mod tests {
             session: Some(SessionId { restore: RestoreEpoch(1), revision: Revision(7) }),
         };
         let json = |worker: &Worker| {
-            let row = WorkerRow::new(&Name::new("w1").unwrap(), worker, 500_000, 3);
+            let row = WorkerSummaryRow::new(WorkerRow::new("w1", worker), Units::new(), 500_000, 3);
             serde_json::to_string(&row).unwrap()
         };
         assert_eq!(

@@ -13,7 +13,7 @@ use quorate_core::{
     internal::shard_set::former,
     streams::view::{Grant, Path, PathId, Route},
 };
-use quorate_json::values::{PoolRow, PoolUse, WorkerRow};
+use quorate_json::values::{PoolSummaryRow, PoolUse, WorkerRow, WorkerSummaryRow};
 
 use super::{RecordList, Records};
 use crate::{
@@ -114,7 +114,7 @@ pub(in crate::commands) struct Pools;
 
 impl RecordList for Pools {
     type Id = Name;
-    type Row = PoolRow;
+    type Row = PoolSummaryRow;
 
     fn filter(&self) -> Filter {
         of_kinds(&[Kind::Pool, Kind::Allocation])
@@ -128,7 +128,7 @@ impl RecordList for Pools {
         pool.into_iter().collect()
     }
 
-    fn row(&self, name: &Name, records: &Records) -> Option<PoolRow> {
+    fn row(&self, name: &Name, records: &Records) -> Option<PoolSummaryRow> {
         let Record::Pool(pool) = &records.get(&Key::pool(name))?.value else { return None };
         let mut in_use = PoolUse::default();
         // The lowest possible allocation key of the pool. A pool's allocations are contiguous.
@@ -149,7 +149,7 @@ impl RecordList for Pools {
                 None => in_use.waiting += 1,
             }
         }
-        Some(PoolRow::new(name, pool, &in_use))
+        Some(PoolSummaryRow::new(name.as_str(), pool, &in_use))
     }
 }
 
@@ -215,7 +215,7 @@ pub(in crate::commands) struct Workers {
 
 impl RecordList for Workers {
     type Id = Name;
-    type Row = WorkerRow;
+    type Row = WorkerSummaryRow;
 
     fn filter(&self) -> Filter {
         of_kinds(&[Kind::Worker, Kind::Partition, Kind::Load])
@@ -242,13 +242,18 @@ impl RecordList for Workers {
         }
     }
 
-    fn row(&self, name: &Name, records: &Records) -> Option<WorkerRow> {
+    fn row(&self, name: &Name, records: &Records) -> Option<WorkerSummaryRow> {
         let Record::Worker(worker) = &records.get(&Key::worker(name))?.value else { return None };
         let listed = self.listed.get(name);
         let load_ppm = listed.map_or(0, |found| found.load_ppm);
         let units = listed.map(|found| found.units.clone()).unwrap_or_default();
         let partitions = self.owned.get(name).copied().unwrap_or(0);
-        Some(WorkerRow { units, ..WorkerRow::new(name, worker, load_ppm, partitions) })
+        Some(WorkerSummaryRow::new(
+            WorkerRow::new(name.as_str(), worker),
+            units,
+            load_ppm,
+            partitions,
+        ))
     }
 
     async fn refresh(&mut self, client: &Client) -> Result<Vec<Name>, Error> {

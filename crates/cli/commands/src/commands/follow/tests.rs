@@ -9,6 +9,7 @@ use quorate_core::{
 };
 
 use super::*;
+use crate::output::table::cells;
 
 fn name(text: &str) -> Name {
     Name::new(text).unwrap()
@@ -39,7 +40,7 @@ fn shown<L: RecordList>(followed: &mut ShownList<L>) -> Vec<(Mark, Vec<String>)>
 where
     L::Row: Clone,
 {
-    followed.differing().into_iter().map(|(mark, row)| (mark, row.cells())).collect()
+    followed.differing().into_iter().map(|(mark, row)| (mark, cells(&row))).collect()
 }
 
 #[test]

@@ -14,11 +14,7 @@ use crate::{
     args::NetworkFailed,
     commands::Context,
     failure::Failure,
-    output::{
-        self,
-        Column::{self, Left, Prose},
-        Row, text,
-    },
+    output::{self, Row, Table, text},
 };
 
 /// The number of characters of a message's key and data that the table shows.
@@ -37,19 +33,18 @@ struct FailedRow {
 }
 
 impl Row for FailedRow {
-    const COLUMNS: &'static [Column] = &[Left("PROCESS"), Left("KEY"), Left("DATA"), Prose("WHY")];
-    const SPARE: &'static [&'static str] = &["KEY"];
-
-    fn cells(&self) -> Vec<String> {
-        let shown = |bytes: &[u8]| {
-            let text = String::from_utf8_lossy(bytes);
-            let text: String =
-                text.chars().take(SHOWN_CHARS).flat_map(char::escape_debug).collect();
-            text
-        };
-        let FailedMessage { why, key, data, .. } = &self.message;
-        vec![self.process.clone(), shown(key), shown(data), why.clone()]
+    fn columns(table: &mut Table<'_, Self>) {
+        table.left("PROCESS", |row| &row.process);
+        table.left("KEY", |row| shown(&row.message.key));
+        table.left("DATA", |row| shown(&row.message.data));
+        table.prose("WHY", |row| &row.message.why);
+        table.optional(&["KEY"]);
     }
+}
+
+fn shown(bytes: &[u8]) -> String {
+    let text = String::from_utf8_lossy(bytes);
+    text.chars().take(SHOWN_CHARS).flat_map(char::escape_debug).collect()
 }
 
 #[derive(Serialize)]

@@ -17,7 +17,7 @@ use super::{Context, follow, views};
 use crate::{
     args::{AllocationCommand, AllocationRequest, Follow, PoolCommand},
     explain::explain,
-    output::pools::UnitsPoolRow,
+    output::pools::pool_row,
 };
 
 #[derive(Serialize)]
@@ -87,9 +87,9 @@ async fn list(context: &Context) -> Result<()> {
     let mut units = by_id::<PoolUnits>(&client, KeyRange::all(Kind::PoolUnits))
         .await
         .map_err(|error| context.explain(&error))?;
-    context.output.rows(
-        &found.iter().map(|it| UnitsPoolRow::new(it, units.remove(&it.name))).collect::<Vec<_>>(),
-    )
+    let rows =
+        found.iter().map(|pool| pool_row(pool, units.remove(&pool.name).unwrap_or_default().units));
+    context.output.rows(&rows.collect::<Vec<_>>())
 }
 
 /// Reads the records of one kind, by id.

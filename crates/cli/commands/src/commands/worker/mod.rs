@@ -12,7 +12,7 @@ use serde::Serialize;
 use super::{Context, follow, plan, policies, session};
 use crate::{
     args::{Follow, WorkerCommand},
-    output::{observed, workers::worker_row},
+    output::workers::worker_row,
 };
 
 /// Runs a `worker` subcommand.
@@ -49,7 +49,8 @@ async fn list(context: &Context) -> Result<()> {
     let client = context.client()?;
     let found = client.list_workers().await.map_err(|error| context.explain(&error))?.value;
     let loads = policies::if_available(context, worker_loads(&client).await)?;
-    observed::workers(context.output, &found.iter().map(worker_row).collect::<Vec<_>>(), &loads)
+    let rows = found.into_iter().map(|worker| worker_row(worker, &loads));
+    context.output.rows(&rows.collect::<Vec<_>>())
 }
 
 #[derive(Serialize)]
