@@ -7,6 +7,7 @@ pub use quorate_worker::{
     BatchOptions, BatchProcess, Caller, CallerError, CallerOptions, Components, ComponentsError,
     ControlGroupError, Failure, Message, Output, Process, Record, RequestError, Sending, Sent,
     Source, Worker, WorkerError, WorkerEvent, WorkerLimits, WorkerOptions,
+    guard::serve_if_guard,
     message::{Cause, MessageId, Origin as MessageOrigin},
 };
 

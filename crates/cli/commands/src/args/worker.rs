@@ -172,9 +172,6 @@ pub(crate) struct WorkerRun {
     /// Include the components of the sample network
     #[arg(long, hide = true)]
     pub(crate) sample: bool,
-    /// Include the components of the word count benchmark
-    #[arg(long, hide = true)]
-    pub(crate) bench: bool,
     /// Stop when standard input closes, so that this process exits with its parent
     #[arg(long, hide = true)]
     pub(crate) stop_with_stdin: bool,

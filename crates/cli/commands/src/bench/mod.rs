@@ -19,12 +19,8 @@ mod pauses;
 mod payload;
 mod put;
 mod watch;
-mod words;
 
-pub(crate) use self::{
-    failover::failover, get::get, messages::messages, put::put, watch::watch,
-    words::with_word_count,
-};
+pub(crate) use self::{failover::failover, get::get, messages::messages, put::put, watch::watch};
 use crate::output::bench::BenchReport;
 
 /// The result of a benchmark.

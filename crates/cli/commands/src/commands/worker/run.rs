@@ -12,7 +12,6 @@ use serde::Serialize;
 
 use crate::{
     args::{DeclaredWorker, LogFormat, WorkerPort, WorkerRun},
-    bench::with_word_count,
     commands::Context,
     failure::Failure,
     logging,
@@ -32,9 +31,6 @@ pub(super) async fn run(context: &Context, args: WorkerRun) -> Result<()> {
     let filter = args.logging.log.as_deref().unwrap_or(LOG_DEFAULT);
     logging::install(filter, args.logging.log_format.unwrap_or(LogFormat::Text))?;
     let mut components = if args.sample { sample::components() } else { Components::default() };
-    if args.bench {
-        components = with_word_count(components);
-    }
     if let Some(file) = &args.components {
         let named =
             |error: &dyn std::fmt::Display| Failure::usage(format!("{}: {error}", file.display()));

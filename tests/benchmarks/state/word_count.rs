@@ -1,17 +1,40 @@
-//! The word count in Rust that `tests/benchmarks/state` measures. The hidden `worker run --bench` has these components.
+//! The word count in Rust that the benchmark `state` measures. Its arguments are the cluster's endpoints.
+//!
+//! It is a dataflow worker that also has the components of `components.toml` in its working directory. It runs until it is killed.
 
-use std::collections::HashMap;
+use std::{collections::HashMap, fs, future::pending, net::Ipv4Addr, process::ExitCode};
 
+use anyhow::Result;
 use bytes::Bytes;
-use quorate_worker::{Components, Failure, Message, Output, Process};
+use quorate::{
+    Client,
+    worker::{Components, Failure, Message, Output, Process, serve_if_guard},
+};
 
-/// Registers the word count components.
-pub(crate) fn with_word_count(components: Components) -> Components {
-    components
+/// As in `quorate worker run`, which runs the benchmark's other jobs.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+fn main() -> Result<ExitCode> {
+    if let Some(code) = serve_if_guard() {
+        return Ok(code);
+    }
+    tokio::runtime::Runtime::new()?.block_on(run())?;
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn run() -> Result<()> {
+    let components = Components::default()
         .process("bench-split", || Split)
         .process("bench-count", || Count { forwards: false })
         .process("bench-count-and-forward", || Count { forwards: true })
         .process("bench-count-in-memory", CountInMemory::default)
+        .with_file(fs::read("components.toml")?)?;
+
+    let client = Client::connect(std::env::args().skip(1))?;
+    let name = format!("w{}", std::process::id());
+    let worker = client.worker(&name, (Ipv4Addr::LOCALHOST, 0).into(), components, |_| {})?;
+    Ok(worker.run(pending(), |_| {}).await?)
 }
 
 struct Split;
