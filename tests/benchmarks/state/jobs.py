@@ -92,7 +92,8 @@ def workers(cluster: Quorate, job: Job) -> Iterator[None]:
         for number in range(job.shards):
             command = [cluster.binary, "worker", "run", "--name", f"w{number}", "--listen", "127.0.0.1:0"]
             command += ["--components", "components.toml"]
-            command = [str(pathlib.Path(cluster.binary).with_name("word-count")), *cluster.endpoints] if job.is_rust else command
+            if job.is_rust:
+                command = [str(pathlib.Path(cluster.binary).with_name("word-count")), *cluster.endpoints]
             command = [job.python, str(HERE / "python_worker.py")] if job.python else command
             log = stack.enter_context(open(cluster.folder / f"worker{number}.log", "w"))
             worker = subprocess.Popen(command, cwd=cluster.folder, env=environment, stdout=log, stderr=log)
