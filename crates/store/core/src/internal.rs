@@ -223,14 +223,14 @@ pub mod policy {
         labels::{NETWORK_VALUE, names_networks, network_label, serves, service_labels},
         options::{HOLD_MS_MAX, ownership_options},
         policy::{
-            Breaker, Continuity, Drain, FAILED_SESSIONS_MAX, Handoff, Lifetime, Motion,
+            Breaker, Continuity, Drain, FAILED_SESSIONS_MAX, Handoff, Lifetime, Motion, MoveStage,
             PROBATION_CRASHES, PartitionFacts, PolicyCommand, PolicyRecord, PolicySnapshot,
             PolicyStep, PolicySubject, Purpose, SUSPECT_CRASHES, Share, Standing, StateLoss,
-            Suspect, WARM_UP_LABEL, active, active_in, alone, breaker, completed_in, continuity,
-            cordons, departures_in, digest, due, expects_worker, has_announced_stop, is_cordoned,
-            is_enabled, is_owed, is_served, is_stopping, is_warming_up, lifetime, needs_gate,
-            needs_room, of_partition, of_partitions, of_partitions_in, of_partitions_where,
-            plans_shares, reserved_for, serves_any, share_of, suspects,
+            Suspect, WARM_UP_LABEL, WarmUp, active, active_in, alone, breaker, completed_in,
+            continuity, cordons, departures_in, digest, due, expects_worker, has_announced_stop,
+            is_cordoned, is_enabled, is_owed, is_served, is_stopping, is_warming_up, lifetime,
+            needs_gate, needs_room, of_partition, of_partitions, of_partitions_in,
+            of_partitions_where, plans_shares, reserved_for, serves_any, share_of, suspects,
         },
     };
 

@@ -7,7 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
     Key, Name, Partition, PartitionId, PartitionState, Revision, State,
-    internal::{policy, replicas::standbys_of, timing::PATIENCE_MS},
+    internal::{
+        policy::{self, MoveStage},
+        replicas::standbys_of,
+        timing::PATIENCE_MS,
+    },
     registry::plan::counts_on,
 };
 use quorate_plan::{
@@ -146,12 +150,16 @@ impl Ledger {
     pub(super) fn in_flight(&self, state: &State, now_ms: u64) -> Vec<Name> {
         let counted = self.releasing.iter().filter_map(|id| {
             let partition = state.partition(id)?;
-            let asked_ms = policy::of_partition(state, id).and_then(|it| it.moving_ms);
+            let facts = policy::of_partition(state, id);
             let mut behind = standbys_of(state, id).iter().filter(|it| !it.is_ready);
-            let waits_for_worker = partition.state == PartitionState::Releasing
-                || behind.any(|it| Some(&it.worker) == partition.target.as_ref());
-            let is_overdue = waits_for_worker
-                && asked_ms.is_some_and(|at_ms| now_ms.saturating_sub(at_ms) >= PATIENCE_MS);
+            let awaits_standby = behind.any(|it| Some(&it.worker) == partition.target.as_ref());
+            let asked_ms = match facts.map(|facts| MoveStage::of(state, id, partition, facts)) {
+                Some(MoveStage::Releasing { since_ms, .. }) => since_ms,
+                Some(MoveStage::Queued { since_ms, .. }) if awaits_standby => since_ms,
+                _ => None,
+            };
+            let is_overdue =
+                asked_ms.is_some_and(|at_ms| now_ms.saturating_sub(at_ms) >= PATIENCE_MS);
             counts_on(partition).filter(|_| !is_overdue).cloned()
         });
         counted.collect()

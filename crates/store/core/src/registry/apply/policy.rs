@@ -11,7 +11,7 @@ use super::{
     worker::{self, worker},
 };
 use crate::{
-    allocations::{holding::is_outdated, needs::never_fits},
+    allocations::needs::never_fits,
     base::{
         id::SessionId,
         key::{Key, PartitionId},
@@ -23,10 +23,10 @@ use crate::{
         options::ownership_options,
         plan::{Basis, counts_on},
         policy::{
-            Cordon, Motion, PartitionFacts, PolicyCommand, PolicyStep, Purpose, StateLoss,
-            claimed_by, cordons, due, is_cordoned, is_served, is_stopping, is_warming_up,
-            keeps_serving, needs_gate, needs_room, of_partition, of_partitions, of_partitions_in,
-            of_partitions_where, warms_up,
+            Cordon, Motion, MoveStage, PartitionFacts, PolicyCommand, PolicyStep, Purpose,
+            StateLoss, WarmUp, claimed_by, cordons, due, is_cordoned, is_served, is_stopping,
+            is_warming_up, keeps_serving, needs_gate, needs_room, of_partition, of_partitions,
+            of_partitions_in, of_partitions_where, warms_up,
         },
         room::{Room, is_protected},
         standbys::{of_partition as replicas_of, promotable, successor},
@@ -499,13 +499,14 @@ fn release_to(
     standby: Option<&Name>,
 ) -> bool {
     let Some(owner) = &partition.owner else { return false };
-    let is_outdated = partition.state == PartitionState::Assigned && is_outdated(draft.state(), id);
-    if !is_outdated && !is_warming_up(draft.state(), partition) {
+    let MoveStage::Queued { warm_up, .. } =
+        MoveStage::of(draft.state(), id, partition, &draft.policy(id))
+    else {
         return false;
-    }
+    };
 
     let mut target = standby.or(partition.target.as_ref()).cloned();
-    if is_outdated {
+    if warm_up == WarmUp::Skipped {
         // It leaves even if no other worker has room, and may return to its owner with its new needs.
         target = target.filter(|next| draft.room().fits(id, next));
     } else if is_protected(draft.state(), partition) {

@@ -2,6 +2,7 @@
 //!
 //! Apply records the facts, and the leader derives its holds from them. The records are of the internal kind
 //! [`Kind::Policy`], so they take no revision and appear in no watch.
+//! [`MoveStage`] combines them with the other records of a partition to say how far its move has come.
 //!
 //! Invariants: a partition has at most one record, of bounded size, which is deleted with it; so have a worker, a
 //! session and a connection. A name that never returns is forgotten after an hour, unless an operator has pinned or cordoned it.
@@ -15,6 +16,7 @@ mod partition;
 mod record;
 mod share;
 mod snapshot;
+mod stage;
 mod state_loss;
 pub mod timing;
 
@@ -34,6 +36,7 @@ pub use self::{
     record::PolicyRecord,
     share::{Share, Suspect, is_owed, plans_shares, serves_any, share_of, suspects},
     snapshot::{PolicySnapshot, PolicySubject},
+    stage::{MoveStage, WarmUp, is_warming_up},
     state_loss::{Continuity, StateLoss, continuity},
 };
 pub(crate) use self::{
@@ -57,7 +60,7 @@ use crate::{
     sessions::apply::eviction::is_evicted,
     store::{
         kind::RecordValue as _,
-        record::{Partition, PartitionState, Session, Worker, WorkerState},
+        record::{Partition, Session, Worker, WorkerState},
         state::State,
     },
 };
@@ -152,16 +155,6 @@ pub enum PolicyStep {
     Forget,
 }
 
-/// Returns whether a partition is to move, and its owner has not been asked to release it yet. On a draining worker, it
-/// may still lack a target.
-#[must_use]
-pub fn is_warming_up(state: &State, partition: &Partition) -> bool {
-    let owner = || state.worker(&partition.owner.as_ref()?.worker);
-    partition.state == PartitionState::Assigned
-        && (partition.target.is_some()
-            || owner().is_some_and(|it| it.state == WorkerState::Draining))
-}
-
 /// Returns the step that is due for a partition. `options` yields those of its network.
 #[must_use]
 pub fn due(
@@ -170,30 +163,37 @@ pub fn due(
     options: impl FnOnce() -> OwnershipOptions,
     now_ms: u64,
 ) -> Option<PolicyStep> {
-    let step = record.moving_ms.and_then(|since_ms| {
-        let (options, waited_ms) = (options(), now_ms.saturating_sub(since_ms));
-        if partition.state == PartitionState::Releasing || record.must_release {
-            let is_evicted = is_evicted(state, partition.owner.as_ref()?.session);
-            let missed = options.release_deadline_ms.filter(|ms| waited_ms >= *ms && !is_evicted);
-            return missed.map(PolicyStep::Evict);
+    let waited_ms = |since_ms| now_ms.saturating_sub(since_ms);
+    let step = match MoveStage::of(state, id, partition, record) {
+        MoveStage::Releasing { since_ms: Some(since_ms), .. } => {
+            let can_evict =
+                partition.owner.as_ref().is_some_and(|it| !is_evicted(state, it.session));
+            let deadline_ms = options().release_deadline_ms.filter(|_| can_evict);
+            deadline_ms.filter(|ms| waited_ms(since_ms) >= *ms).map(PolicyStep::Evict)
         }
-        // It waits for no successor, since its owner may not keep it.
-        if is_outdated(state, id) {
-            return (!record.is_postponed(state, now_ms)).then_some(PolicyStep::Release);
-        }
-        let target = partition.target.as_ref().map(|name| state.worker(name));
-        match target.map(|it| it.filter(|it| it.state == WorkerState::Active)) {
-            _ if !is_warming_up(state, partition) => None,
-            Some(None) => Some(PolicyStep::CancelMove),
-            _ if record.is_postponed(state, now_ms) => None,
-            _ if is_replicated(state, partition, &options) => {
-                may_hand_over(state, id, partition).then_some(PolicyStep::Release)
+        MoveStage::Queued { since_ms: Some(since_ms), warm_up } => {
+            let options = options();
+            let target = partition.target.as_ref().map(|name| state.worker(name));
+            let target = target.map(|it| it.filter(|it| it.state == WorkerState::Active));
+            match (warm_up, target) {
+                (WarmUp::Pending | WarmUp::Finished, Some(None)) => Some(PolicyStep::CancelMove),
+                _ if record.is_postponed(state, now_ms) => None,
+                (WarmUp::Skipped, _) => Some(PolicyStep::Release),
+                _ if is_replicated(state, partition, &options) => {
+                    may_hand_over(state, id, partition).then_some(PolicyStep::Release)
+                }
+                (WarmUp::Finished, _) => Some(PolicyStep::Release),
+                (WarmUp::Pending, Some(Some(target))) if !warms_up(target) => {
+                    Some(PolicyStep::Release)
+                }
+                (WarmUp::Pending, _) => {
+                    let has_waited = options.warm_up_ms.is_none_or(|ms| waited_ms(since_ms) >= ms);
+                    has_waited.then_some(PolicyStep::Release)
+                }
             }
-            _ if record.is_warm => Some(PolicyStep::Release),
-            Some(Some(target)) if !warms_up(target) => Some(PolicyStep::Release),
-            _ => options.warm_up_ms.is_none_or(|ms| waited_ms >= ms).then_some(PolicyStep::Release),
         }
-    });
+        _ => None,
+    };
     let pruned = record.pruned(state, (id, partition), now_ms);
     // Two members of a group that are to move again would otherwise wait for each other.
     step.filter(|_| pruned.moved_ms == record.moved_ms)

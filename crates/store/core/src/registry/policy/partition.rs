@@ -6,12 +6,12 @@ use super::{
     SUSPECT_CRASHES,
     facts::{Evidence, Failures, StandbyCrashes},
     handoff::{Handoff, Purpose},
-    is_warming_up, motion,
+    motion,
+    stage::MoveStage,
     state_loss::StateLoss,
     timing::{AVOID_MS, MEMORY_MS, PATIENCE_MS, RECOVERY_MS},
 };
 use crate::{
-    allocations::holding::is_outdated,
     base::{
         extensible::Since,
         id::Epoch,
@@ -20,10 +20,7 @@ use crate::{
         name::Name,
     },
     registry::status::{self, OwnerState},
-    store::{
-        record::{Partition, PartitionState},
-        state::State,
-    },
+    store::{record::Partition, state::State},
 };
 
 /// Maximum number of former owners of one partition.
@@ -41,7 +38,7 @@ pub struct FormerOwner {
 
 impl Since for Vec<FormerOwner> {}
 
-/// What the policies remember of a partition. Times are on the state's clock.
+/// What the policies remember of a partition. Times are on the state's clock. [`MoveStage`] interprets the fields of a move.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct PartitionFacts {
@@ -231,8 +228,7 @@ impl PartitionFacts {
         if session.map_or(!is_recent(self.crashed_ms), |it| self.has_survived(it.ttl_ms, now_ms)) {
             pruned.forget_crashes();
         }
-        let is_releasing = partition.state == PartitionState::Releasing || self.must_release;
-        if !is_releasing && !is_warming_up(state, partition) && !is_outdated(state, id) {
+        if !MoveStage::of(state, id, partition, self).is_leaving() {
             (pruned.moving_ms, pruned.is_warm) = (None, false);
             pruned.is_gated = false;
         }

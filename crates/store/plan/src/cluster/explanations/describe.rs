@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
-    Key, Name, Partition, PartitionId, PartitionState, State, Worker,
+    Key, Name, PartitionId, State, Worker,
     dataflow::definition::OwnershipOptions,
     internal::{
         policy::{
-            PROBATION_CRASHES, PartitionFacts, is_served, of_partition, of_partitions_in,
-            ownership_options,
+            MoveStage, PROBATION_CRASHES, PartitionFacts, is_served, of_partition,
+            of_partitions_in, ownership_options,
         },
         replicas,
         timing::{AVOID_MS, MEMORY_MS, PATIENCE_MS},
@@ -87,7 +87,7 @@ pub fn describe_holds_within(
         let options = known.or_insert_with(|| ownership_options(state, &id.network));
         let effects = [
             crash_loop(reasons.holds(), &id, record),
-            state.partition(&id).and_then(|partition| deadline(partition, record, options)),
+            deadline(state, &id, record, options),
             avoided(state, &id, record),
             without_standbys(reasons.holds(), &id, record),
             claim(record),
@@ -168,14 +168,19 @@ fn without_standbys(holds: &Holds, id: &PartitionId, record: &PartitionFacts) ->
 }
 
 fn deadline<'a>(
-    partition: &'a Partition,
+    state: &'a State,
+    id: &PartitionId,
     record: &PartitionFacts,
     options: &OwnershipOptions,
 ) -> Effect<'a> {
-    let since_ms = record.moving_ms?;
+    let deadline_ms = options.release_deadline_ms?;
+    let partition = state.partition(id)?;
+    let MoveStage::Releasing { since_ms: Some(since_ms), .. } =
+        MoveStage::of(state, id, partition, record)
+    else {
+        return None;
+    };
     let owner = &partition.owner.as_ref()?.worker;
-    let is_asked = partition.state == PartitionState::Releasing || record.must_release;
-    let deadline_ms = options.release_deadline_ms.filter(|_| is_asked)?;
     let text = format!("worker {owner} is evicted unless it releases it");
     Some(("release_deadline", Some(owner), Some(since_ms.saturating_add(deadline_ms)), text))
 }

@@ -9,7 +9,7 @@ use quorate_core::{
     internal::{
         lease::tenant_of,
         needs::{Needs, is_outdated},
-        policy::active,
+        policy::{MoveStage, active},
         room::{Lack, Room},
     },
 };
@@ -39,11 +39,14 @@ impl<'a> Supply<'a> {
             takers: BTreeMap::new(),
         };
         for (id, facts) in active(state) {
-            let is_on_its_way = state.partition(id).is_some_and(|it| match it.state {
-                PartitionState::Releasing => is_outdated(state, id),
-                PartitionState::Unassigned => facts.handoff_in_progress().is_some(),
-                _ => false,
-            });
+            let Some(partition) = state.partition(id) else { continue };
+            let is_on_its_way = match MoveStage::of(state, id, partition, facts) {
+                MoveStage::Releasing { .. } => {
+                    partition.state != PartitionState::Deleted && is_outdated(state, id)
+                }
+                MoveStage::AwaitingOwner(_) => true,
+                MoveStage::Idle | MoveStage::Queued { .. } | MoveStage::Loading(_) => false,
+            };
             if is_on_its_way {
                 supply.claim(id);
             }

@@ -5,11 +5,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
-    Kind, Name, Partition, PartitionId, PartitionState, Replicas, State, WorkerState,
+    Kind, Name, Partition, PartitionId, Replicas, State, WorkerState,
     internal::{
         needs::{has_new_needs, is_outdated},
         policy::{
-            PartitionFacts, PolicyStep, Purpose, active, due, is_warming_up, needs_room,
+            Handoff, MoveStage, PartitionFacts, PolicyStep, Purpose, active, due, needs_room,
             ownership_options,
         },
         room::{Room, is_protected},
@@ -41,7 +41,7 @@ pub struct Operation {
     pub since_ms: u64,
 }
 
-/// The steps of an operation, in order. The owner serves until `Release`.
+/// The steps of an operation, in order. Those up to `Release` subdivide [`MoveStage::Queued`], in which the owner still serves.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
     /// It is queued for a move, a drain or new needs. It waits for its target's warm-up, for a standby, or after a failed save.
@@ -190,18 +190,17 @@ fn of_partition(
     partition: &Partition,
     facts: &PartitionFacts,
 ) -> Option<Operation> {
-    let step = match partition.state {
-        PartitionState::Unassigned => Step::Grant,
-        PartitionState::Releasing => Step::Save,
-        _ if is_warming_up(state, partition) || is_outdated(state, id) => Step::Prepare,
-        _ => Step::Load,
-    };
-    let (purpose, since_ms) = if step == Step::Prepare {
-        let drains =
-            state.worker(&partition.owner.as_ref()?.worker)?.state == WorkerState::Draining;
-        (if drains { Purpose::Drain } else { Purpose::Move }, facts.moving_ms?)
-    } else {
-        facts.handoff_in_progress().map(|it| (it.purpose, it.began_ms))?
+    let of_handoff = |step, handoff: &Handoff| (step, handoff.purpose, handoff.began_ms);
+    let (step, purpose, since_ms) = match MoveStage::of(state, id, partition, facts) {
+        MoveStage::Idle => return None,
+        MoveStage::Queued { since_ms, .. } => {
+            let owner = state.worker(&partition.owner.as_ref()?.worker)?;
+            let drains = owner.state == WorkerState::Draining;
+            (Step::Prepare, if drains { Purpose::Drain } else { Purpose::Move }, since_ms?)
+        }
+        MoveStage::Releasing { handoff, .. } => of_handoff(Step::Save, handoff?),
+        MoveStage::AwaitingOwner(handoff) => of_handoff(Step::Grant, handoff),
+        MoveStage::Loading(handoff) => of_handoff(Step::Load, handoff),
     };
     Some(Operation { partition: id.clone(), purpose, step, since_ms })
 }
