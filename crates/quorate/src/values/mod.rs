@@ -247,11 +247,9 @@ pub(crate) fn encode<T: Serialize + DeserializeOwned>(
 
 /// Also accepts the byte order mark of a file that an operator has uploaded.
 pub(crate) fn decode<T: DeserializeOwned>(key: &str, bytes: &[u8]) -> Result<T, Error> {
-    let decoded = serde_json::from_slice(bytes).or_else(|_| {
-        let text = text_file::decode(bytes.to_vec()).map_err(|error| error.to_string())?;
-        serde_json::from_str(&text).map_err(|error| error.to_string())
-    });
-    decoded.map_err(|cause| Error::Decode { key: key.to_owned(), cause })
+    let failed = |cause| Error::Decode { key: key.to_owned(), cause };
+    let text = text_file::decode(bytes.to_vec()).map_err(|error| failed(error.to_string()))?;
+    serde_json::from_str(&text).map_err(|error| failed(error.to_string()))
 }
 
 /// Returns an entry's key without the prefix, and its value.

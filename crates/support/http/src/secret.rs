@@ -1,6 +1,11 @@
 //! Configuration values that must not be logged: inline, from a file, or from the environment.
 
-use std::{env, fmt, fs::File, io::Read as _, path::PathBuf};
+use std::{
+    env, fmt,
+    fs::File,
+    io::Read as _,
+    path::{Path, PathBuf},
+};
 
 use serde::Deserialize;
 
@@ -27,7 +32,7 @@ impl Secret {
     /// it reads a file.
     ///
     /// # Errors
-    /// Fails if the file or variable is missing, empty, too large or not UTF-8.
+    /// Fails if the file or variable is missing, empty or not text, or if the file is too large.
     pub fn read(&self) -> Result<String, OptionsError> {
         let (place, text) = match &self.0 {
             Source::Inline(text) => return Ok(text.clone()),
@@ -35,19 +40,11 @@ impl Secret {
                 let text = env::var(env).map_err(|_| "not set, or not UTF-8".to_owned());
                 (format!("environment variable {env}"), text)
             }
-            Source::File { file } => {
-                let mut text = String::new();
-                let read = File::open(file)
-                    .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text));
-                (file.display().to_string(), read.map(|_| text).map_err(|it| it.to_string()))
-            }
+            Source::File { file } => (file.display().to_string(), read_file(file)),
         };
         let error = |why: &str| OptionsError(format!("{place}: {why}"));
         let text = text.map_err(|why| error(&why))?;
-        if text.len() as u64 > FILE_BYTES_MAX {
-            return Err(error("larger than 64 KiB"));
-        }
-        match text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']) {
+        match text.trim_end_matches(['\r', '\n']) {
             "" => Err(error("empty")),
             value => Ok(value.to_owned()),
         }
@@ -64,6 +61,17 @@ impl Secret {
     pub(crate) fn is_file(&self) -> bool {
         matches!(self.0, Source::File { .. })
     }
+}
+
+fn read_file(path: &Path) -> Result<String, String> {
+    let mut bytes = Vec::new();
+    let read = File::open(path).and_then(|it| it.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
+    if read.map_err(|error| error.to_string())? as u64 > FILE_BYTES_MAX {
+        return Err("larger than 64 KiB".to_owned());
+    }
+
+    let (text, _, is_malformed) = encoding_rs::UTF_8.decode(&bytes);
+    if is_malformed { Err("not UTF-8".to_owned()) } else { Ok(text.into_owned()) }
 }
 
 impl fmt::Debug for Secret {

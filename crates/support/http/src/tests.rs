@@ -177,6 +177,18 @@ async fn a_rotated_token_is_used_by_the_next_attempt() {
     assert!(requests[0].contains(&std::env::var("PATH").unwrap()));
 }
 
+#[test]
+fn a_secret_file_with_a_byte_order_mark_gives_the_same_value() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let secret: Secret = toml::from_str(&format!("file = {:?}", file.path())).unwrap();
+    for saved in [&b"\xef\xbb\xbfab\r\n"[..], b"\xff\xfea\0b\0\r\0\n\0"] {
+        fs::write(&file, saved).unwrap();
+        assert_eq!(secret.read().unwrap(), "ab");
+    }
+    fs::write(&file, b"a\xff").unwrap();
+    assert!(secret.read().unwrap_err().to_string().ends_with("not UTF-8"));
+}
+
 #[tokio::test]
 async fn failures_show_no_secret() {
     let (silent, _listener) = listen().await;

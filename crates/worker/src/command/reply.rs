@@ -156,8 +156,8 @@ impl<'a> Outline<'a> {
 
 /// Classifies a line while the message with this id and this data awaits its reply. Ids count up from 1.
 pub(super) fn classify(line: &[u8], id: u64, input: &[u8]) -> Classified {
-    let text = String::from_utf8_lossy(line);
-    let text = text.trim_start_matches('\u{feff}').trim();
+    let (text, is_malformed) = encoding_rs::UTF_8.decode_with_bom_removal(line);
+    let text = text.trim();
     let invalid =
         |why: String| Failure::refuse(format!("invalid reply ({why}): {}", excerpt(line)));
     for (at, _) in text.match_indices('{').take(STARTS_MAX) {
@@ -167,7 +167,7 @@ pub(super) fn classify(line: &[u8], id: u64, input: &[u8]) -> Classified {
         let result = match outline.verb(|it| it == id) {
             Some(_) if at > 0 && (outline.has_extras || is_input()) => continue,
             // Bytes that were replaced in the object would corrupt its payloads.
-            Some("done") if object.contains('\u{fffd}') && str::from_utf8(line).is_err() => {
+            Some("done") if is_malformed && object.contains('\u{fffd}') => {
                 Err(invalid("not UTF-8; send bytes as {\"base64\": ...}".to_owned()))
             }
             Some(verb) => {

@@ -1,6 +1,12 @@
-//! Detects the text encoding of a file and converts its lines to UTF-8. No IO.
+//! Finds the lines of a file in its encoding, and converts them to UTF-8. No IO.
+//!
+//! `encoding_rs` converts one line at a time, because a source stores the offset of each line in the file, and an invalid
+//! line must fail alone. Files that are not UTF-16 are not decoded, because messages may hold any bytes. No parser would
+//! therefore reject a compressed file, so [`Encoding::detect`] does.
 
 use std::io::{self, BufRead as _};
+
+use encoding_rs::{UTF_16BE, UTF_16LE};
 
 /// How many bytes [`Encoding::detect`] inspects.
 pub(super) const MAGIC_BYTES: usize = 10;
@@ -60,26 +66,20 @@ impl Encoding {
     /// Converts a line to UTF-8 without its terminator, and returns whether it was valid. Invalid
     /// UTF-16 becomes U+FFFD.
     pub(super) fn decode(self, raw: Vec<u8>, is_first: bool) -> (Vec<u8>, bool) {
+        let utf16 = |encoding: &'static encoding_rs::Encoding| {
+            let (text, is_malformed) = encoding.decode_without_bom_handling(&raw);
+            (text.into_owned().into_bytes(), !is_malformed)
+        };
         let (mut line, is_valid) = match self {
             Self::Bytes => (raw, true),
-            Self::Utf16Le => utf16(&raw, u16::from_le_bytes),
-            Self::Utf16Be => utf16(&raw, u16::from_be_bytes),
+            Self::Utf16Le => utf16(UTF_16LE),
+            Self::Utf16Be => utf16(UTF_16BE),
         };
         line.pop_if(|last| *last == b'\n');
         line.pop_if(|last| *last == b'\r');
-        if is_first {
-            let marks = line.chunks(BOM.len()).take_while(|it| *it == BOM).count();
-            line.drain(..marks * BOM.len());
+        if is_first && line.starts_with(BOM) {
+            line.drain(..BOM.len());
         }
         (line, is_valid)
-    }
-}
-
-fn utf16(raw: &[u8], unit: fn([u8; 2]) -> u16) -> (Vec<u8>, bool) {
-    let (pairs, rest) = raw.as_chunks::<2>();
-    let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
-    match String::from_utf16(&units) {
-        Ok(text) => (text.into_bytes(), rest.is_empty()),
-        Err(_) => (String::from_utf16_lossy(&units).into_bytes(), false),
     }
 }

@@ -143,7 +143,6 @@ fn read_document<T>(
     file: &Path,
     interpret: fn(&Field<'_, '_>) -> Result<T, Invalid>,
 ) -> Result<T, FileError> {
-    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let document = match format {
         Format::Toml => Node::from_toml(text),
         Format::WfFormat => Node::from_json(text),

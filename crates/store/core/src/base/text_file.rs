@@ -2,6 +2,11 @@
 //!
 //! UTF-8 with or without a byte order mark, and UTF-16 with one. The mark is not part of the text.
 //! Pure: bytes in, text out.
+//!
+//! `encoding_rs` reads the mark and decodes. It would return UTF-16 without a mark as text with NULs, which a parser rejects
+//! without naming the cause, and it would keep the second mark of a file that was converted twice.
+
+use encoding_rs::UTF_8;
 
 /// The error for bytes that are not text in a supported encoding.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -27,41 +32,16 @@ const UNMARKED: &str = "looks like UTF-16 without a byte order mark; save the fi
 /// # Errors
 /// Fails with [`NotText`], which holds the text before the first invalid byte.
 pub fn decode(bytes: Vec<u8>) -> Result<String, NotText> {
-    let mut text = characters(bytes)?;
-    // A file that was converted twice has two byte order marks.
-    let marks = text.len() - text.trim_start_matches('\u{feff}').len();
-    text.drain(..marks);
-    Ok(text)
-}
-
-fn characters(bytes: Vec<u8>) -> Result<String, NotText> {
-    match bytes.as_slice() {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        [first, second, ..] if (*first == 0) != (*second == 0) => {
-            Err(NotText { before: String::new(), rule: UNMARKED })
-        }
-        _ => utf8(bytes),
+    if matches!(bytes[..], [0, 1..=255, ..] | [1..=255, 0, ..]) {
+        return Err(NotText { before: String::new(), rule: UNMARKED });
     }
-}
 
-fn utf8(bytes: Vec<u8>) -> Result<String, NotText> {
-    String::from_utf8(bytes).map_err(|error| {
-        let valid = error.as_bytes().get(..error.utf8_error().valid_up_to()).unwrap_or_default();
-        NotText { before: String::from_utf8_lossy(valid).into_owned(), rule: NOT_UTF8 }
-    })
-}
-
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, NotText> {
-    let (pairs, rest) = bytes.as_chunks::<2>();
-    let mut text = String::with_capacity(pairs.len());
-    for character in char::decode_utf16(pairs.iter().copied().map(unit)) {
-        match character {
-            Ok(character) => text.push(character),
-            Err(_) => return Err(NotText { before: text, rule: HALF }),
-        }
+    let (text, encoding, is_malformed) = UTF_8.decode(&bytes);
+    if is_malformed {
+        let before = text.split(char::REPLACEMENT_CHARACTER).next().unwrap_or_default().to_owned();
+        return Err(NotText { before, rule: if encoding == UTF_8 { NOT_UTF8 } else { HALF } });
     }
-    if rest.is_empty() { Ok(text) } else { Err(NotText { before: text, rule: HALF }) }
+    Ok(text.trim_start_matches('\u{feff}').to_owned())
 }
 
 #[cfg(test)]
