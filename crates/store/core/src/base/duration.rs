@@ -1,5 +1,8 @@
 //! Parsing of human-readable durations: `500ms`, `1.5 s`, `10m`, `1h30m`, or a bare number whose unit
 //! the context implies.
+//!
+//! `humantime` is not used, because it accepts typing errors that this parser rejects. It reads `5M` as five months, which
+//! is a valid TTL for a key, and `1m30m` as 31 minutes.
 
 use crate::base::amount::Decimal;
 
@@ -70,7 +73,7 @@ mod tests {
         ] {
             assert_eq!(millis(text, 1), Some(expected), "{text:?}");
         }
-        for bad in ["1h30", "1m30m", "30m1h", "1hm", "1h-5m", "1s18446744073709551615ms"] {
+        for bad in ["1h30", "1m30m", "30m1h", "1hm", "1h-5m", "5M", "1s18446744073709551615ms"] {
             assert_eq!(millis(bad, 1), None, "{bad:?}");
         }
         for bad in ["", "s", "-1s", "1.5ms", "5 seconds", "1e99s", "99999999999999999999s", "0x5"] {

@@ -17,6 +17,10 @@
 //!
 //! The client renews when its own certificate changes, and before it gives up on the server's. If a renewal fails, or
 //! the peer does not know this protocol, the connection lasts as long as the old certificates do.
+//!
+//! tonic's `max_connection_age` cannot replace this. Its GOAWAY leaves open streams on the old connection, where they are
+//! cut when the old certificate becomes invalid. A grace period cuts them at every age limit instead, even if no certificate
+//! has changed. The manual promises that a renewal interrupts no stream.
 
 pub(crate) mod client;
 pub(crate) mod server;
