@@ -21,11 +21,7 @@ pub use crate::{
             store_quota,
         },
     },
-    base::{
-        invisible::invisible_character,
-        shell::shell_word,
-        units::{parse_bytes, parse_named},
-    },
+    base::{invisible::invisible_character, shell::shell_word},
     cluster::action::MemberAction,
     dataflow::{
         apply::definition::{changes_options, define_network},

@@ -2,17 +2,9 @@
 
 use std::time::Duration;
 
-use quorate_core::base::{amount, duration};
+use quorate_core::base::units::Unit;
 
 use crate::flow::{FlowLimits, WindowLimits};
-
-/// The syntax of a limit's value.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Unit {
-    Number,
-    Bytes,
-    Duration,
-}
 
 macro_rules! define_limits {
     ($($(#[doc = $doc:literal])+ $name:ident: $type:ty = $default:expr, $text:literal, $unit:ident, $min:literal..=$max:literal, $to:expr;)+) => {
@@ -71,9 +63,9 @@ define_limits! {
     /// Capacity of each process's dead-letter queue, in messages.
     failed_messages_max: u64 = 1_000, "1000", Number, 0..=1000000000, as_is;
     /// Time that a moving partition gets to finish its in-flight messages; then calls in progress are cancelled.
-    move_max: Duration = Duration::from_secs(5), "5s", Duration, 0..=3600000, Duration::from_millis;
+    move_max: Duration = Duration::from_secs(5), "5s", Millis, 0..=3600000, Duration::from_millis;
     /// How often loads are reported.
-    load_interval: Duration = Duration::from_secs(2), "2s", Duration, 100..=3600000, Duration::from_millis;
+    load_interval: Duration = Duration::from_secs(2), "2s", Millis, 100..=3600000, Duration::from_millis;
 }
 
 fn as_is(number: u64) -> u64 {
@@ -89,22 +81,14 @@ fn to_usize(number: u64) -> usize {
 }
 
 fn read(unit: Unit, text: &str, min: u64, max: u64) -> Result<u64, String> {
-    let (number, rule) = match unit {
-        Unit::Number => (text.parse().ok(), "must be a whole number"),
-        Unit::Bytes => {
-            let read = amount::read("memory", text);
-            (read.ok().map(|(_, bytes)| bytes), "must be a number of bytes, such as 64MiB")
-        }
-        Unit::Duration => (duration::millis(text, 1), "must be a duration, such as 500ms or 5s"),
-    };
-    let number: u64 = number.ok_or_else(|| format!("{rule}, is {text:?}"))?;
+    let number = unit.parse(text).map_err(|rule| format!("{rule}, is {text:?}"))?;
     if (min..=max).contains(&number) {
         Ok(number)
     } else {
         let unit = match unit {
-            Unit::Number => "",
+            Unit::Number | Unit::Switch => "",
             Unit::Bytes => " bytes",
-            Unit::Duration => " ms",
+            Unit::Millis => " ms",
         };
         Err(format!("must be from {min} to {max}{unit}, is {number}"))
     }
@@ -158,7 +142,7 @@ mod tests {
             ("hops_max", "0", "must be from 1 to 1000000000, is 0"),
             ("hops_max", "many", "must be a whole number, is \"many\""),
             ("message_bytes_max", "1", "must be from 1024 to 1073741824 bytes, is 1"),
-            ("move_max", "soon", "must be a duration"),
+            ("move_max", "soon", "must be a number and a unit, such as 500ms"),
         ] {
             let error = limits.set(name, value).unwrap_err();
             assert!(error.starts_with(why), "{error}");

@@ -8,8 +8,8 @@ use quorate_client::Consistency;
 use quorate_core::{
     ClusterId, ConnectionId, Epoch, Kind, Name, PartitionId, Resources, RestoreEpoch, Revision,
     SessionId,
-    base::{amount, duration},
-    internal::{expiry::TTL_MS_MAX, parse_bytes},
+    base::{amount, duration, units::Unit},
+    internal::expiry::TTL_MS_MAX,
 };
 
 use crate::failure::Failure;
@@ -75,7 +75,7 @@ pub(crate) fn endpoint(text: &str) -> Result<String, String> {
 
 /// Parses a size in bytes: `256`, `4KiB`.
 pub(super) fn size<const MIN: u32, const MAX: u32>(text: &str) -> Result<u32, String> {
-    let bytes = u32::try_from(parse_bytes(text)?).ok().filter(|it| (MIN..=MAX).contains(it));
+    let bytes = u32::try_from(Unit::Bytes.parse(text)?).ok().filter(|it| (MIN..=MAX).contains(it));
     bytes.ok_or_else(|| format!("must be from {MIN} to {MAX} bytes"))
 }
 

@@ -5,7 +5,6 @@ use quorate_client::{Consistency, Reason};
 use quorate_core::{
     Key, KeyRange, Kind, Level, Name, Record,
     cluster::setting::{SETTINGS, SettingDefinition, definition},
-    internal::parse_named,
 };
 
 use super::{Context, follow};
@@ -72,8 +71,8 @@ async fn show(context: &Context, name: &Name, consistency: Consistency) -> Resul
 
 async fn set(context: &Context, name: &Name, value: &str) -> Result<()> {
     let setting = known(name)?;
-    let number = parse_named(setting.name, value)
-        .map_err(|rule| Failure::usage(format!("{name}: {rule}")))?;
+    let number =
+        setting.unit.parse(value).map_err(|rule| Failure::usage(format!("{name}: {rule}")))?;
     let number = setting.parse(&number.to_string());
     let number = number.map_err(|error| Failure::usage(format!("{name}: {error}")))?;
     let call = context.client()?.put(Key::setting(name), number.to_string());

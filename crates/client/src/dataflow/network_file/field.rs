@@ -12,10 +12,9 @@ use quorate_core::{
     Name, Resources,
     base::{
         amount::{self, InvalidAmount},
-        duration,
+        units::Unit,
     },
     dataflow::network::RESOURCES_MAX,
-    internal::parse_bytes,
 };
 
 use super::document::{Node, Value};
@@ -207,15 +206,17 @@ impl<'d, 'p> Field<'d, 'p> {
 
     /// Reads milliseconds in `min..=max`, given as an integer or as a duration with a unit.
     pub(super) fn millis(&self, min: u64, max: u64) -> Result<u64, Invalid> {
-        let Value::Text(text) = &self.node.value else { return self.integer(min, max) };
-        let millis = duration::millis(text, 1).ok_or_else(|| self.invalid(duration::RULE))?;
-        self.within(millis.into(), min, max)
+        self.number(Unit::Millis, min, max)
     }
 
-    /// Reads bytes in `min..=max`, given as an integer or as a size with a unit.
-    pub(super) fn bytes(&self, min: u64, max: u64) -> Result<u64, Invalid> {
-        let Value::Text(text) = &self.node.value else { return self.integer(min, max) };
-        self.within(parse_bytes(text).map_err(|rule| self.invalid(rule))?.into(), min, max)
+    /// Reads a number in `min..=max`, given as an integer. A duration or a size may also be a string with a unit.
+    pub(super) fn number(&self, unit: Unit, min: u64, max: u64) -> Result<u64, Invalid> {
+        match (&self.node.value, unit) {
+            (Value::Text(text), Unit::Millis | Unit::Bytes) => {
+                self.within(unit.parse(text).map_err(|rule| self.invalid(rule))?.into(), min, max)
+            }
+            _ => self.integer(min, max),
+        }
     }
 
     fn within(&self, number: i128, min: u64, max: u64) -> Result<u64, Invalid> {

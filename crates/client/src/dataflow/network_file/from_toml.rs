@@ -6,7 +6,10 @@ use std::collections::BTreeMap;
 
 use quorate_core::{
     ConnectionPolicy, Name, NetworkSpec, Parallelism, PartitionPolicy, Process, Resources,
-    base::label::{LABEL_BYTES_MAX, LABELS_MAX},
+    base::{
+        label::{LABEL_BYTES_MAX, LABELS_MAX},
+        units::Unit,
+    },
     dataflow::network::{COMPONENT_BYTES_MAX, PARALLELISM_MAX},
     internal::{
         ATTEMPTS_MAX, SCALE_TARGET_PPM_MAX, SHARDS_MAX, STATE_TTL_MS_MAX, TIMEOUT_MS_MAX,
@@ -97,13 +100,10 @@ fn connection(field: &Field<'_, '_>) -> Result<ConnectionPolicy, Invalid> {
     let mut policy = ConnectionPolicy::default();
     field.only(&policy.fields().map(|(name, _)| name))?;
     for (name, _) in policy.fields() {
-        if let Some(field) = field.optional(name)? {
-            let (min, max) = ConnectionPolicy::bounds(name);
-            let value = match name.contains("_ms") {
-                true => field.millis(min, max)?,
-                false if name.contains("bytes") => field.bytes(min, max)?,
-                false => field.integer(min, max)?,
-            };
+        if let Some(field) = field.optional(name)?
+            && let Some(setting) = ConnectionPolicy::setting(name)
+        {
+            let value = field.number(setting.unit, setting.min, setting.max)?;
             policy.field_mut(name).into_iter().for_each(|it| *it = value);
         }
     }
@@ -322,7 +322,7 @@ fn connections(
         let to = processes.named_by(&field.required("to")?)?;
         let rate = match field.optional("rate")? {
             Some(rate) => {
-                let bytes = rate.bytes(0, u64::MAX)?;
+                let bytes = rate.number(Unit::Bytes, 0, u64::MAX)?;
                 let sum = total.checked_add(bytes);
                 total = sum.ok_or_else(|| rate.invalid(RATES_OVERFLOW))?;
                 bytes

@@ -46,4 +46,4 @@ pub mod resources;
 pub(crate) mod shell;
 pub(crate) mod text;
 pub mod text_file;
-pub(crate) mod units;
+pub mod units;

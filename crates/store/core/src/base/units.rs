@@ -1,41 +1,38 @@
-//! Numbers as people write them in settings and configuration. A name implies its unit.
+//! The units of settings, limits and configuration keys, and how people write values in each of them.
 
-use crate::{
-    SETTINGS,
-    base::{amount, duration},
-};
+use crate::base::{amount, duration};
 
-/// Parses a size in bytes, such as `4096`, `64MiB` or `1.5 GB`.
-///
-/// # Errors
-/// Fails with the rule for sizes.
-pub fn parse_bytes(text: &str) -> Result<u64, &'static str> {
-    let rule = "must be a number of bytes, such as 1048576 or 64MiB";
-    amount::read("memory", text).map(|(_, bytes)| bytes).map_err(|_| rule)
+/// What a number stands for, which decides how it may be written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Unit {
+    /// A count or a ratio, written as a whole number.
+    Number,
+    /// Milliseconds, written as `1500` or `1.5s`.
+    Millis,
+    /// Bytes, written as `4096`, `64MiB` or `1.5 GB`.
+    Bytes,
+    /// 1 for on and 0 for off, also written as `true` or `on`, and `false` or `off`.
+    Switch,
 }
 
-/// Parses the value of the setting or field `name`: a duration, a size, a switch or a whole number.
-///
-/// # Errors
-/// Fails with the rule for such values.
-pub fn parse_named(name: &str, text: &str) -> Result<u64, &'static str> {
-    let is_switch = SETTINGS.iter().any(|it| it.name == name && it.max <= 2);
-    match text {
-        _ if name.contains("_ms") => duration::millis(text, 1).ok_or(duration::RULE),
-        _ if name.contains("bytes") => parse_bytes(text),
-        "true" | "on" if is_switch => Ok(1),
-        "false" | "off" if is_switch => Ok(0),
-        _ if is_switch => text.parse().map_err(|_| "must be true or false"),
-        _ => text.parse().map_err(|_| "must be a whole number"),
-    }
-}
-
-#[test]
-fn every_setting_takes_its_own_unit_and_no_other() {
-    for setting in SETTINGS.iter() {
-        let parse = |text| parse_named(setting.name, text).ok();
-        assert_eq!(parse("1"), Some(1));
-        assert_eq!(parse("true"), (setting.max <= 2).then_some(1), "{}", setting.name);
-        assert_eq!(parse("2 MiB"), setting.name.contains("bytes").then_some(2 << 20));
+impl Unit {
+    /// Parses a value in this unit.
+    ///
+    /// # Errors
+    /// Fails with the rule for such values.
+    pub fn parse(self, text: &str) -> Result<u64, &'static str> {
+        match self {
+            Self::Number => text.parse().map_err(|_| "must be a whole number"),
+            Self::Millis => duration::millis(text, 1).ok_or(duration::RULE),
+            Self::Bytes => {
+                let rule = "must be a number of bytes, such as 1048576 or 64MiB";
+                amount::read("memory", text).map(|(_, bytes)| bytes).map_err(|_| rule)
+            }
+            Self::Switch => match text {
+                "true" | "on" => Ok(1),
+                "false" | "off" => Ok(0),
+                _ => text.parse().map_err(|_| "must be true or false"),
+            },
+        }
     }
 }

@@ -103,9 +103,14 @@ impl ConnectionPolicy {
     /// Returns the minimum and maximum value of a field.
     #[must_use]
     pub fn bounds(field: &str) -> (u64, u64) {
-        let name = Name::new(&format!("connection_{field}"));
-        let definition = name.ok().and_then(|name| setting::definition(&name));
-        definition.map_or((1, u64::MAX), |it| (it.min, it.max))
+        Self::setting(field).map_or((1, u64::MAX), |it| (it.min, it.max))
+    }
+
+    /// Returns the setting that gives a field its unit, bounds and default.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn setting(field: &str) -> Option<&'static setting::SettingDefinition> {
+        setting::definition(&Name::new(&format!("connection_{field}")).ok()?)
     }
 
     /// Returns whether every field is 0, and so defers to the settings.

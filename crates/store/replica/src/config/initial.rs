@@ -137,7 +137,7 @@ impl InitialSettings {
     }
 }
 
-fn known(name: &str) -> Option<&'static SettingDefinition> {
+pub(super) fn known(name: &str) -> Option<&'static SettingDefinition> {
     definition(&Name::new(name).ok()?)
 }
 

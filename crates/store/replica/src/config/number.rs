@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use quorate_core::internal::parse_named;
+use quorate_core::base::units::Unit;
 use serde::{Deserialize, Deserializer, de::Error as _};
 
-use super::initial::Values;
+use super::initial::{Values, known};
 
 #[derive(Debug, Deserialize)]
 #[serde(
@@ -19,21 +19,18 @@ enum Number {
 }
 
 impl Number {
-    /// Reads it in the unit that `name` implies.
-    fn read(&self, name: &str) -> Result<u64, String> {
+    fn read(&self, unit: Unit) -> Result<u64, String> {
         match self {
             Self::Whole(number) => Ok(*number),
-            Self::Switch(is_on) => Self::Text(is_on.to_string()).read(name),
-            Self::Text(text) => {
-                parse_named(name, text).map_err(|rule| format!("{rule}, is {text:?}"))
-            }
+            Self::Switch(is_on) => Self::Text(is_on.to_string()).read(unit),
+            Self::Text(text) => unit.parse(text).map_err(|rule| format!("{rule}, is {text:?}")),
         }
     }
 }
 
 /// Deserializes an integer or a duration string into milliseconds.
 pub(super) fn millis<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
-    Number::deserialize(from)?.read("_ms").map_err(D::Error::custom)
+    Number::deserialize(from)?.read(Unit::Millis).map_err(D::Error::custom)
 }
 
 /// Like `millis`, for an optional field.
@@ -43,7 +40,7 @@ pub(super) fn some_millis<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u
 
 /// Deserializes an integer or a size with a unit into bytes.
 pub(super) fn bytes<'de, D: Deserializer<'de>, T: TryFrom<u64>>(from: D) -> Result<T, D::Error> {
-    let bytes = Number::deserialize(from)?.read("bytes").map_err(D::Error::custom)?;
+    let bytes = Number::deserialize(from)?.read(Unit::Bytes).map_err(D::Error::custom)?;
     T::try_from(bytes).map_err(|_| D::Error::custom("is too large for this machine"))
 }
 
@@ -56,9 +53,16 @@ pub(super) fn some_bytes<'de, D: Deserializer<'de>, T: TryFrom<u64>>(
 
 /// Deserializes settings by name.
 pub(super) fn values<'de, D: Deserializer<'de>>(from: D) -> Result<Values, D::Error> {
-    let value = |(name, number): (String, Number)| match number.read(&name) {
-        Ok(number) => Ok((name, number)),
-        Err(rule) => Err(D::Error::custom(format!("{name} {rule}"))),
+    let value = |(name, number): (String, Number)| {
+        let read = match known(&name) {
+            Some(setting) => number.read(setting.unit),
+            // Validation rejects the name later, and lists the settings of its section.
+            None => number.read(Unit::Number).map_err(|_| {
+                "is not a known key; `quorate settings list` shows the settings".to_owned()
+            }),
+        };
+        let number = read.map_err(|rule| D::Error::custom(format!("{name} {rule}")))?;
+        Ok((name, number))
     };
     BTreeMap::<String, Number>::deserialize(from)?.into_iter().map(value).collect()
 }

@@ -481,6 +481,7 @@ fn durations_may_have_a_unit() {
         ("[raft]\nheartbeat_ms = \"soon\"", "must be a number and a unit"),
         ("[partitions]\nbalance_cooldown_ms = \"soon\"", "balance_cooldown_ms must be a number"),
         ("[partitions]\nworkers_max = \"7s\"", "workers_max must be a whole number"),
+        ("[partitions]\nbalance_pause_ms = \"7s\"", "balance_pause_ms is not a known key"),
     ] {
         let error = Config::from_toml(&format!("{MINIMAL}{wrong}\n")).unwrap_err().to_string();
         assert!(error.contains(said), "{error}");

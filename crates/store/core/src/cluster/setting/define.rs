@@ -3,12 +3,12 @@
 use std::ops::RangeInclusive;
 
 use super::SettingDefinition;
-use crate::base::level::Level;
+use crate::base::{level::Level, units::Unit};
 
 macro_rules! settings {
     ($(
         #[doc = $description:literal]
-        $name:ident = $default:expr, $bounds:expr $(, since $since:literal)?;
+        $name:ident: $unit:ident = $default:expr, $bounds:expr $(, since $since:literal)?;
     )+) => {
         /// The settings in effect: typed, with defaults filled in.
         #[derive(Debug, Clone, PartialEq, Eq)]
@@ -19,6 +19,7 @@ macro_rules! settings {
         /// All settings, by name.
         pub const SETTINGS: &[SettingDefinition] = &define::sorted([$(define::row(
             stringify!($name),
+            Unit::$unit,
             $description,
             $default,
             $bounds,
@@ -55,13 +56,14 @@ pub(super) use settings;
 
 pub(super) const fn row(
     name: &'static str,
+    unit: Unit,
     description: &'static str,
     default: u64,
     bounds: RangeInclusive<u64>,
     since: Level,
 ) -> SettingDefinition {
     let (description, min, max) = (description.trim_ascii(), *bounds.start(), *bounds.end());
-    SettingDefinition { name, description, default, min, max, since }
+    SettingDefinition { name, unit, description, default, min, max, since }
 }
 
 /// Sorts by name at compile time, because lookups use binary search.

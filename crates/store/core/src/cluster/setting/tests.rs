@@ -36,6 +36,17 @@ fn definitions_are_sorted_and_consistent() {
 }
 
 #[test]
+fn every_setting_takes_the_unit_that_its_name_promises_and_no_other() {
+    for SettingDefinition { name, unit, max, .. } in SETTINGS {
+        let parse = |text| unit.parse(text).ok();
+        assert_eq!(parse("1"), Some(1));
+        assert_eq!(parse("true"), (*max <= 2).then_some(1), "{name}");
+        assert_eq!(parse("2 MiB"), name.contains("bytes").then_some(2 << 20), "{name}");
+        assert_eq!(parse("2s"), name.contains("_ms").then_some(2_000), "{name}");
+    }
+}
+
+#[test]
 fn text_has_one_form() {
     let definition = definition(&Name::new("value_bytes_max").unwrap()).unwrap();
     assert_eq!(definition.parse("1024"), Ok(1024));
