@@ -16,6 +16,7 @@ use crate::{
     },
     cluster::restore::{switch, writes},
     store::{
+        equal_records::EqualRecords,
         hash,
         history::{self, History},
         record::{Record, Versioned},
@@ -61,6 +62,7 @@ pub struct Builder {
     last: Option<Key>,
     /// The events so far, each with its hash.
     events: Vec<(Arc<Event>, u64)>,
+    equal: EqualRecords,
 }
 
 impl Builder {
@@ -72,7 +74,7 @@ impl Builder {
         state.time_ms = summary.time_ms;
         // Earlier deletions of roles and accounts are unknown, so assume the latest revision.
         state.access_changed = summary.revision;
-        Self { summary, state, last: None, events: Vec::new() }
+        Self { summary, state, last: None, events: Vec::new(), equal: EqualRecords::default() }
     }
 
     /// Sets the state's feature level. The default is `Level::OLDEST`.
@@ -117,7 +119,7 @@ impl Builder {
             let level = self.state.level;
             Arc::make_mut(&mut self.state.settings).set(level, &key.bytes, Some(&record.value));
         }
-        self.state.records.insert(Cow::Owned(key), record);
+        self.state.records.insert(Cow::Owned(key), self.equal.share(record));
         Ok(())
     }
 

@@ -17,6 +17,8 @@ use crate::{
 pub(crate) struct InternalRecords {
     records: OrdMap<Key, Arc<Versioned<Record>>>,
     sum: u64,
+    /// The record that was stored last. The next one shares it if they are equal, as for all partitions of a lost worker.
+    last: Option<Arc<Versioned<Record>>>,
 }
 
 impl InternalRecords {
@@ -76,7 +78,11 @@ impl InternalRecords {
     ) -> Option<Arc<Versioned<Record>>> {
         self.sum = self.sum.wrapping_add(hash::optional(&key, record.as_deref()));
         let before = match record {
-            Some(record) => self.records.insert(key.clone(), record),
+            Some(record) => {
+                let equal = self.last.take().filter(|last| *last == record);
+                let shared = self.last.insert(equal.unwrap_or(record));
+                self.records.insert(key.clone(), Arc::clone(shared))
+            }
             None => self.records.remove(&key),
         };
         self.sum = self.sum.wrapping_sub(hash::optional(&key, before.as_deref()));

@@ -34,6 +34,7 @@
 pub mod apply;
 pub mod checkpoint;
 pub mod command;
+pub(crate) mod equal_records;
 pub(crate) mod hash;
 pub mod history;
 pub(crate) mod internal_records;

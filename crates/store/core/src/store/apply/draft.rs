@@ -21,6 +21,7 @@ use crate::{
         room::Room,
     },
     store::{
+        equal_records::EqualRecords,
         record::{Record, Versioned},
         reply::KeyedRecord,
         state::State,
@@ -37,6 +38,7 @@ pub(crate) struct Draft<'a> {
     revision: Revision,
     changes: Vec<Change>,
     positions: Positions,
+    equal: EqualRecords,
     /// The policy records that the command has changed.
     pub(crate) policies: PolicyChanges,
     /// The deadlines of the entries that the command has written with a time to live.
@@ -64,6 +66,7 @@ impl<'a> Draft<'a> {
             revision,
             changes: Vec::new(),
             positions: Positions::default(),
+            equal: EqualRecords::default(),
             policies: BTreeMap::new(),
             deadlines: BTreeMap::new(),
             options: BTreeMap::new(),
@@ -282,7 +285,8 @@ impl<'a> Draft<'a> {
     ) {
         if let Some(at) = self.positions.get(&self.changes, key) {
             let change = &mut self.changes[at];
-            change.current = current(self.revision, change.previous.as_deref());
+            let current = current(self.revision, change.previous.as_deref());
+            change.current = current.map(|record| self.equal.share(record));
             return;
         }
 
@@ -291,6 +295,7 @@ impl<'a> Draft<'a> {
         let key = stored.map_or(key, |(key, _)| key);
         let previous = stored.map(|(_, record)| Arc::clone(record));
         let current = current(self.revision, previous.as_deref());
+        let current = current.map(|record| self.equal.share(record));
         self.positions.insert(key, self.changes.len());
         self.reserve(1);
         self.changes.push(Change::new(key.clone(), current, previous));
