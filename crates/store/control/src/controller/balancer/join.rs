@@ -132,22 +132,34 @@ impl Shares {
 
         let mut moves = Vec::new();
         let mut with_shares = Vec::new();
-        let mut clusters = Vec::new();
-        for (scope, views) in self.views.current(state, &scopes) {
-            self.used_ms.insert(scope.clone(), now_ms);
+        let mut moving = BTreeSet::new();
+        for scope in &scopes {
+            let Some((_, views)) = self.views.current(state, &[scope.clone()].into()).pop() else {
+                continue;
+            };
             let selection = FleetViews::cluster(views).selection().clone();
             let holds = Holds::within(state, &selection, now_ms);
             let plan = views.share_under(state, &self.joiners, &holds);
-            if let Some(due) = due.get(scope) {
-                let candidates = &(due - &plan.unsettled) - &holds.closed;
-                with_shares.extend(settled(state, &selection, &candidates));
+
+            let due = due.get(scope).cloned().unwrap_or_default();
+            let served = settled(state, &selection, &(&(&due - &plan.unsettled) - &holds.closed));
+            let is_done = plan.moves.is_empty() && served.len() == due.len();
+            if is_done && !self.used_ms.contains_key(scope) {
+                // Workers that were there before their set need only this one plan.
+                self.views.retain(|kept| kept != scope);
+            } else {
+                self.used_ms.insert(scope.clone(), now_ms);
             }
+
+            with_shares.extend(served);
             if !plan.moves.is_empty() {
                 moves.extend(plan.moves);
-                clusters.push(FleetViews::cluster(views));
+                moving.insert(scope.clone());
             }
         }
         if !moves.is_empty() {
+            let views = self.views.current(state, &moving);
+            let clusters: Vec<_> = views.iter().map(|(_, it)| FleetViews::cluster(it)).collect();
             let mut gate = Gate::of_views(&clusters, state, now_ms);
             moves.retain(|planned| gate.accepts(planned));
         }

@@ -53,9 +53,9 @@ pub(super) struct Ledger {
     cooldown_ms: u64,
     /// Partitions that are being released, or whose moves are queued.
     releasing: BTreeSet<PartitionId>,
-    /// The other partitions that may still be in cooldown, keyed by the revision of their epoch.
+    /// The revisions of the epochs in `granted_at`.
     grants: BTreeMap<Revision, Cohort>,
-    /// Reverse index of `grants`.
+    /// The other partitions that may still be in cooldown, each with the revision of its epoch.
     granted_at: BTreeMap<PartitionId, Revision>,
     /// The partitions of hot workers whose cooldown the last pass has cut short.
     freed: Vec<PartitionId>,
@@ -65,7 +65,7 @@ pub(super) struct Ledger {
 /// In both cases their load has not been observed yet. Their cooldown ends at the same time.
 #[derive(Debug, Default)]
 struct Cohort {
-    partitions: BTreeSet<PartitionId>,
+    partitions: u64,
     /// Whether the view currently marks them as in cooldown.
     in_cooldown: bool,
 }
@@ -183,7 +183,9 @@ impl Ledger {
         let is_old = |at: Revision| now_ms.abs_diff(timeline.time_ms(state, at)) >= PATIENCE_MS;
         let cohorts =
             self.grants.iter().filter(|(at, it)| !hot.is_empty() && it.in_cooldown && is_old(**at));
-        for id in cohorts.flat_map(|(_, cohort)| &cohort.partitions) {
+        let old: BTreeSet<Revision> = cohorts.map(|(at, _)| *at).collect();
+        let resting = self.granted_at.iter().take_while(|_| !old.is_empty());
+        for (id, _) in resting.filter(|(_, at)| old.contains(at)) {
             let owner = state.partition(id).and_then(|it| it.owner.as_ref());
             if owner.is_some_and(|it| hot.contains(&it.worker)) {
                 self.view.rest(id, false);
@@ -202,22 +204,28 @@ impl Ledger {
     pub(super) fn rest(&mut self, state: &State, timeline: &Timeline, now_ms: u64) -> u64 {
         let cooldown_ms = state.settings().balance_cooldown_ms;
         let mut cooling_down = 0;
-        let Self { view, grants, granted_at, .. } = self;
-        grants.retain(|revision, cohort| {
+        // The cohorts that are dropped, or whose cooldown begins or ends.
+        let mut changed = BTreeMap::new();
+        self.grants.retain(|revision, cohort| {
             // A grant timestamped far in the future counts as old: the clock was wrong then.
             let granted_ms = timeline.time_ms(state, *revision);
             let in_cooldown = now_ms.abs_diff(granted_ms) < cooldown_ms;
-            if std::mem::replace(&mut cohort.in_cooldown, in_cooldown) != in_cooldown {
-                cohort.partitions.iter().for_each(|id| view.rest(id, in_cooldown));
-            }
-            cooling_down += if in_cooldown { cohort.partitions.len() as u64 } else { 0 };
+            cooling_down += if in_cooldown { cohort.partitions } else { 0 };
             // Keep a cohort with a future timestamp: its cooldown applies when that time comes.
             let may_rest = now_ms < granted_ms.saturating_add(cooldown_ms);
-            if !may_rest {
-                cohort.partitions.iter().for_each(|id| _ = granted_at.remove(id));
+            if std::mem::replace(&mut cohort.in_cooldown, in_cooldown) != in_cooldown || !may_rest {
+                changed.insert(*revision, (in_cooldown, may_rest));
             }
             may_rest
         });
+
+        if !changed.is_empty() {
+            self.granted_at.retain(|id, revision| {
+                let Some(&(in_cooldown, may_rest)) = changed.get(revision) else { return true };
+                self.view.rest(id, in_cooldown);
+                may_rest
+            });
+        }
         cooling_down
     }
 
@@ -233,7 +241,7 @@ impl Ledger {
     fn take(&mut self, id: PartitionId, partition: Option<&Partition>) {
         self.releasing.remove(&id);
         if let Some(cohort) = self.granted_at.remove(&id).and_then(|at| self.grants.get_mut(&at)) {
-            cohort.partitions.remove(&id);
+            cohort.partitions -= 1;
         }
         let Some(partition) = partition else { return };
         let is_warming_up =
@@ -245,7 +253,7 @@ impl Ledger {
             if cohort.in_cooldown {
                 self.view.rest(&id, true);
             }
-            cohort.partitions.insert(id.clone());
+            cohort.partitions += 1;
             self.granted_at.insert(id, epoch.revision);
         }
     }

@@ -153,7 +153,11 @@ impl ClusterView {
         for name in selection.networks(state) {
             let own = reader.partitions_in(&name);
             let all = if implied.is_set(&name) { &mut of_sets } else { &mut partitions };
-            all.extend(own);
+            if all.is_empty() {
+                *all = own;
+            } else {
+                all.extend(own);
+            }
             rates.extend(traffic(state, state.all_in(&name)));
         }
 

@@ -17,6 +17,7 @@ mod observed;
 pub(crate) mod paged;
 pub(crate) mod scopes;
 pub(crate) mod selection;
+mod set_numbers;
 mod sets;
 pub(crate) mod sums;
 pub(crate) mod topology;
@@ -24,6 +25,7 @@ pub(crate) mod weights;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    iter,
     sync::Arc,
 };
 
@@ -36,7 +38,7 @@ use super::{
     view::{
         adjacency::Adjacency, amounts::Amounts, fleets::Fleets, from_state::Implied,
         groups::Groups, label_index::lacked, observed::Observed, paged::Paged,
-        selection::Selection, sums::Sums, topology::Topology,
+        selection::Selection, set_numbers::SetNumbers, sums::Sums, topology::Topology,
     },
 };
 
@@ -199,7 +201,7 @@ pub struct ClusterView {
     /// The number of the first partition of a set. Those before it are sorted by id.
     pub(super) first_of_sets: u32,
     /// The numbers of the partitions of sets.
-    pub(super) of_sets: BTreeMap<PartitionId, u32>,
+    pub(super) of_sets: SetNumbers,
     /// The partitions with each set of required labels.
     pub(super) requirements: BTreeMap<Labels, BTreeSet<u32>>,
     /// The resources that any partition needs.
@@ -306,10 +308,13 @@ impl ClusterView {
     ) -> Self {
         let groups = Groups::new(&partitions);
         let first_of_sets = number(partitions.len());
-        let ids = of_sets.iter().map(|spec| spec.id.clone());
-        let numbers_of_sets = ids.zip(first_of_sets..).collect();
-        partitions.append(&mut of_sets);
+        if partitions.is_empty() {
+            partitions = of_sets;
+        } else {
+            partitions.append(&mut of_sets);
+        }
         partitions.shrink_to_fit();
+        let numbers_of_sets = SetNumbers::of(&partitions, first_of_sets);
 
         let resources = resources(&partitions);
         let counted = Name::new(COUNTED).expect("the constant is a valid name");
@@ -319,7 +324,10 @@ impl ClusterView {
             true => Amounts::of(&it.demand, &resources),
             false => Amounts::from_iter([(0, 1)]),
         };
-        let needs: Vec<Amounts> = partitions.iter().map(need).collect();
+        let mut needs = Vec::with_capacity(partitions.len());
+        for alike in partitions.chunk_by(|a, b| a.demand == b.demand) {
+            needs.extend(iter::repeat_n(need(&alike[0]), alike.len()));
+        }
         let observed = Observed::of(&partitions, first_of_sets, &needs, &resources);
         let one_shard = shards_resource(&resources).map(|shards| (shards, 1)).into_iter().collect();
         let network_of = networks(&partitions);
@@ -430,7 +438,7 @@ impl ClusterView {
     pub fn partition(&self, id: &PartitionId) -> Option<u32> {
         let sorted = &self.partitions[..self.first_of_sets as usize];
         let found = sorted.binary_search_by(|it| it.id.cmp(id)).ok().map(number);
-        found.or_else(|| self.of_sets.get(id).copied())
+        found.or_else(|| self.of_sets.get(&self.partitions, id))
     }
 
     /// Returns the distance between two workers: 0 for the same worker, 1 if all topology labels

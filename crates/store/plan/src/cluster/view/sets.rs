@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use quorate_core::{
-    Name, PartitionId,
+    Name,
     access::permission_label,
     internal::{policy::NETWORK_VALUE, shard_set::former::in_shards},
 };
@@ -56,7 +56,7 @@ impl ClusterView {
 
     /// Adds a partition to a set. Returns false if it is the set's first, or needs a resource that no other partition does.
     pub(super) fn add_to_set(&mut self, spec: PartitionSpec) -> bool {
-        let Some(model) = self.members_of(&spec.id.network).next() else { return false };
+        let Some(model) = self.members_of(&spec.id.network).next_back() else { return false };
         let model = model as usize;
         if spec.demand.iter().any(|(name, _)| self.resources.binary_search(name).is_err()) {
             return false;
@@ -69,9 +69,12 @@ impl ClusterView {
             self.requirements.insert(Labels::clone(&spec.requires), [new].into());
             self.index_workers();
         }
-        self.of_sets.insert(spec.id.clone(), new);
-        self.needs.push(Amounts::of(&spec.demand, &self.resources));
+        self.needs.push(match spec.demand == self.partitions[model].demand {
+            true => self.needs[model].clone(),
+            false => Amounts::of(&spec.demand, &self.resources),
+        });
         self.partitions.push(spec);
+        self.of_sets.insert(&self.partitions, new);
         self.worker_of.push(None);
         self.sums.holdings.place.push(0);
         if let Some(&network) = self.network_of.get(model) {
@@ -113,7 +116,7 @@ impl ClusterView {
         self.ties.swap_remove(partition, last);
 
         if let Some(moved) = self.partitions.get(at) {
-            self.of_sets.insert(moved.id.clone(), partition);
+            self.of_sets.insert(&self.partitions, partition);
             if let Some(alike) = self.requirements.get_mut(&*moved.requires) {
                 alike.insert(partition);
             }
@@ -179,16 +182,16 @@ impl ClusterView {
         self.implied.as_ref().is_some_and(|implied| implied.former_sets.contains(network))
     }
 
-    fn members_of<'a>(&'a self, set: &'a Name) -> impl Iterator<Item = u32> + 'a {
-        let from_first = self.of_sets.range(PartitionId::new(set.clone(), 0)..);
-        from_first.take_while(move |(id, _)| id.network == *set).map(|(_, partition)| *partition)
+    fn members_of(&self, set: &Name) -> impl DoubleEndedIterator<Item = u32> {
+        let of_sets = self.first_of_sets..number(self.partitions.len());
+        of_sets.filter(move |partition| self.partitions[*partition as usize].id.network == *set)
     }
 
     /// Takes a partition out of everything that holds its number.
     fn unindex(&mut self, partition: u32) {
         self.subtract_from_sums(partition);
+        self.of_sets.remove(&self.partitions, partition);
         let spec = &self.partitions[partition as usize];
-        self.of_sets.remove(&spec.id);
         if let Some(alike) = self.requirements.get_mut(&*spec.requires) {
             alike.remove(&partition);
         }
