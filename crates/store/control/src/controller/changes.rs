@@ -37,6 +37,16 @@ pub(super) fn since(state: &State, seen: Revision) -> Option<impl Iterator<Item 
     })
 }
 
+/// Returns whether there are at most `max` changes after `seen`, and the history has them all.
+pub(super) fn are_few(state: &State, seen: Revision, max: usize) -> bool {
+    let mut count = 0;
+    since(state, seen).is_some()
+        && state.history().from(seen.next()).all(|event| {
+            count += event.changes.len();
+            count <= max
+        })
+}
+
 impl<'a> Changed<'a> {
     /// Returns the partition that holds the allocation that has changed.
     pub(super) fn holder(&self) -> Option<&'a PartitionId> {

@@ -23,9 +23,11 @@ use quorate_core::{
 use quorate_plan::Strategies;
 use quorate_platform::log;
 use quorate_replica::{clock::Clock, periodic::Periodic};
+use quorate_storage::View;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
+use super::changes::are_few;
 use crate::{
     activity::{ControllerName, HoldReason},
     coordinator::Coordinator,
@@ -35,6 +37,9 @@ use crate::{
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Minimum pause after a command that failed or changed nothing.
 const BACKOFF: Duration = Duration::from_millis(200);
+
+/// A controller follows up to this many changes on the thread that serves clients, which takes a few milliseconds.
+const INLINE_CHANGES_MAX: usize = 1_024;
 
 /// A reconcile loop's decision logic. `Default` is the empty state that it has on a new leader.
 pub(super) trait Controller: Default + Send + Sync + 'static {
@@ -76,8 +81,8 @@ pub(super) trait Controller: Default + Send + Sync + 'static {
     /// Says that the next pass is a periodic one.
     fn tick(&mut self) {}
 
-    /// Catches up with changes to the state, even while paused. Must be cheap. Returns false if
-    /// there is nothing to plan.
+    /// Catches up with changes to the state, even while paused. Its cost must follow the number of
+    /// changes, unless the history lacks them. Returns false if there is nothing to plan.
     fn follow(&mut self, _state: &State, _now: Now) -> bool {
         true
     }
@@ -189,6 +194,7 @@ pub(super) async fn run<C: Controller>(
         started,
         term: None,
         controller: None,
+        followed: None,
         planned: Duration::ZERO,
         is_periodic: false,
     };
@@ -210,6 +216,8 @@ struct Runner<C> {
     term: Option<Term>,
     /// `None` before the first pass and while planning.
     controller: Option<C>,
+    /// The revision that the controller has last followed in this term.
+    followed: Option<Revision>,
     /// How long the last pass took to plan.
     planned: Duration,
     /// Whether the timer has started the present pass.
@@ -287,6 +295,7 @@ impl<C: Controller> Runner<C> {
         let mut controller = self.controller.take().unwrap_or_default();
         if is_new || term.is_none() {
             controller = controller.reset(&view.state);
+            self.followed = None;
         }
         if term.is_none() {
             self.record_pass(Some(HoldReason::NotLeading), 0);
@@ -298,7 +307,9 @@ impl<C: Controller> Runner<C> {
             controller.tick();
         }
         let began = Instant::now();
-        let has_work = controller.follow(&view.state, now);
+        let Some((mut controller, has_work)) = self.follow(controller, &view, now).await else {
+            return Next::Retry;
+        };
         let followed = began.elapsed();
         let held = begins.then_some(HoldReason::NotLeading);
         let held = held.or_else(|| C::held(view.state.settings()));
@@ -333,6 +344,18 @@ impl<C: Controller> Runner<C> {
         self.record_pass(held, controller.waiting());
         self.controller = Some(controller);
         next
+    }
+
+    /// Lets the controller follow the state: here, or on a planning thread if it has much to read. Returns `None` after a panic.
+    async fn follow(&mut self, mut controller: C, view: &Arc<View>, now: Now) -> Option<(C, bool)> {
+        let seen = self.followed.replace(view.state.revision());
+        let is_brief = seen.is_some_and(|seen| are_few(&view.state, seen, INLINE_CHANGES_MAX));
+        let view = Arc::clone(view);
+        let follow = move || {
+            let has_work = controller.follow(&view.state, now);
+            (controller, has_work)
+        };
+        if is_brief { Some(follow()) } else { self.coordinator.planner().run(follow).await.ok() }
     }
 
     /// Proposes the commands one at a time. A rejected command does not block the rest.

@@ -5,40 +5,32 @@
 
 use std::collections::BTreeMap;
 
-use quorate_core::{Key, Revision, Versioned};
+use quorate_core::{Revision, Versioned};
 
 use crate::health::check::HealthContext;
 
 /// One check's first-seen times for records older than the history.
 #[derive(Debug, Default)]
 pub(super) struct Ages {
-    /// For each record older than the history: its last modified revision, and when the check first
-    /// saw that revision.
-    first: BTreeMap<Key, (Revision, u64)>,
-    seen: BTreeMap<Key, (Revision, u64)>,
+    /// For each revision older than the history: when the check first asked about it.
+    first: BTreeMap<Revision, u64>,
+    seen: BTreeMap<Revision, u64>,
 }
 
 impl Ages {
     /// Returns a lower bound on the time since `record` was last modified, in milliseconds.
-    pub(super) fn of<T>(
-        &mut self,
-        context: &HealthContext,
-        key: &Key,
-        record: &Versioned<T>,
-    ) -> u64 {
-        self.since(context, key, record.modified)
+    pub(super) fn of<T>(&mut self, context: &HealthContext, record: &Versioned<T>) -> u64 {
+        self.since(context, record.modified)
     }
 
-    /// Returns a lower bound on the age of `revision` in milliseconds. Its first-seen time is
-    /// stored under `key`.
-    pub(super) fn since(&mut self, context: &HealthContext, key: &Key, revision: Revision) -> u64 {
+    /// Returns a lower bound on the age of `revision` in milliseconds.
+    pub(super) fn since(&mut self, context: &HealthContext, revision: Revision) -> u64 {
         let (state, now_ms) = (context.state(), context.now_ms());
         let since_ms = match state.history().get(revision) {
             Some(event) => event.time_ms,
             None => {
-                let known = self.first.get(key).filter(|(at, _)| *at == revision);
-                let first_ms = known.map_or(now_ms, |(_, first_ms)| *first_ms);
-                self.seen.insert(key.clone(), (revision, first_ms));
+                let first_ms = self.first.get(&revision).copied().unwrap_or(now_ms);
+                self.seen.insert(revision, first_ms);
                 // The revision predates the oldest retained event.
                 let oldest = state.history().get(state.history().oldest());
                 oldest.map_or(first_ms, |event| event.time_ms.min(first_ms))

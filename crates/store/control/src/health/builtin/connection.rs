@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 
 use quorate_core::{
-    ConnectionId, ConnectionState, ConnectionStatus, Key, Link, LinkId, LinkState, Partition,
-    PartitionId, RecordValue as _, Severity, State, internal::unsettled,
+    ConnectionId, ConnectionState, ConnectionStatus, Key, Link, LinkId, LinkState, Network,
+    PartitionId, RecordValue as _, Severity, State,
+    internal::{unsettled, unsettled_in},
 };
 
 use super::age::Ages;
@@ -27,9 +28,8 @@ pub(super) fn unusable(context: &HealthContext, ages: &mut Ages) -> Findings {
                     Some(format!("failed after {} retries: {}", status.attempts, status.error))
                 }
                 ConnectionState::Broken => {
-                    let key = Key::connection_status(&id);
-                    let record = state.get(&key);
-                    let long = record.is_some_and(|it| ages.of(context, &key, it) > max);
+                    let record = state.get(&Key::connection_status(&id));
+                    let long = record.is_some_and(|it| ages.of(context, it) > max);
                     long.then(|| format!("broken: {}", status.error))
                 }
                 _ => None,
@@ -57,11 +57,13 @@ fn unowned_end(id: &ConnectionId, without: &BTreeSet<PartitionId>) -> Option<Par
     [end(id.from), end(id.to)].into_iter().find(|end| without.contains(end))
 }
 
-/// Returns the partitions that have had no owner for more than `max` milliseconds.
+/// Returns the partitions of networks that have had no owner for more than `max` milliseconds.
 fn unowned(context: &HealthContext, ages: &mut Ages, max: u64) -> BTreeSet<PartitionId> {
     let mut without = BTreeSet::new();
-    for (key, record, partition) in unsettled::<Partition>(context.state()) {
-        if partition.owner.is_none() && ages.of(context, key, record) > max {
+    let state = context.state();
+    let networks = state.all::<Network>();
+    for (key, record, partition) in networks.flat_map(|(name, _)| unsettled_in(state, &name)) {
+        if partition.owner.is_none() && ages.of(context, record) > max {
             without.extend(key.as_partition());
         }
     }

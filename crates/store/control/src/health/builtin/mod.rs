@@ -95,7 +95,7 @@ pub(super) fn all(data_dir: &Path) -> Vec<Arc<dyn HealthCheck>> {
         Arc::new(OfState::new("worker_down", worker::down)),
         Arc::new(OfState::new("worker_load", worker::load)),
         Arc::new(OfState::new("worker_partitions", worker::partitions)),
-        Arc::new(OfState::new("partition_unowned", partition::unowned)),
+        Arc::new(partition::Unowned::default()),
         Arc::new(OfState::new("connection_unusable", connection::unusable)),
         Arc::new(OfState::new("pool_waiting", pool::waiting)),
         Arc::new(OfState::new("store_quota", quota::store)),

@@ -87,7 +87,7 @@ pub(super) fn not_run(context: &HealthContext, ages: &mut Ages) -> Findings {
         } else {
             continue;
         };
-        let value = ages.since(context, key, epoch.revision);
+        let value = ages.since(context, epoch.revision);
         if value >= SILENT_MS_MAX && partition.state == PartitionState::Assigned {
             findings.insert(
                 key.text().into_owned(),

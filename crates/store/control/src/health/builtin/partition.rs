@@ -1,13 +1,18 @@
 //! Health check for unowned partitions.
 
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use parking_lot::Mutex;
 use quorate_core::{
-    Partition, PartitionId, PartitionState, Severity, State,
+    Name, Partition, PartitionId, PartitionState, Severity, State,
     internal::{replicas, shard_set::ShardSet, shell_word, unsettled},
 };
 use quorate_plan::internal::{ReasonCause, Reasons};
+use quorate_platform::task::run_blocking;
 
 use super::age::Ages;
-use crate::health::check::{Finding, Findings, HealthContext};
+use crate::health::check::{Finding, Findings, HealthCheck, HealthContext};
 
 /// If more partitions of one set have the same problem, they raise a single alert, which leaves `alerts_max` to other problems.
 const FINDINGS_PER_SET_MAX: usize = 4_096;
@@ -17,6 +22,30 @@ pub(super) struct Overdue<'a> {
     pub(super) id: PartitionId,
     pub(super) partition: &'a Partition,
     pub(super) age_ms: u64,
+}
+
+/// Runs [`unowned`] on a thread of its own, because a million partitions may wait for their first owners.
+#[derive(Default)]
+pub(super) struct Unowned {
+    ages: Arc<Mutex<Ages>>,
+}
+
+#[async_trait]
+impl HealthCheck for Unowned {
+    fn name(&self) -> Name {
+        Name::new("partition_unowned").expect("the names of checks are valid")
+    }
+
+    async fn check(&self, context: &HealthContext) -> Result<Findings, String> {
+        let (context, ages) = (context.clone(), Arc::clone(&self.ages));
+        let find = move || {
+            let mut ages = ages.lock();
+            let findings = unowned(&context, &mut ages);
+            ages.end_of_run();
+            findings
+        };
+        run_blocking(find).await.map_err(|error| error.to_string())
+    }
 }
 
 /// Finds partitions that have had no owner for too long, each with the reason.
@@ -32,7 +61,7 @@ pub(super) fn unowned(context: &HealthContext, ages: &mut Ages) -> Findings {
         if partition.state != PartitionState::Unassigned || parent().is_some() {
             continue;
         }
-        let age_ms = ages.of(context, key, record);
+        let age_ms = ages.of(context, record);
         // The other holds have alerts of their own, and a restart grace is intended.
         if age_ms > max && !reasons.holds().held.contains_key(&id) {
             overdue.push(Overdue { id, partition, age_ms });

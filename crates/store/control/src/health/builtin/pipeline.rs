@@ -7,10 +7,9 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use quorate_core::{
-    Key, KeyRange, Kind, Name, Network, Partition, PartitionState, Record, Settings, Severity,
-    State,
+    Key, KeyRange, Kind, Name, Network, PartitionState, Record, Settings, Severity, State,
     internal::network_key,
-    internal::{deployment::pending_key, shard_set::ShardSet, unsettled},
+    internal::{deployment::pending_key, shard_set::ShardSet, started_unsettled},
 };
 
 use super::{
@@ -119,10 +118,9 @@ fn entries(state: &State, area: &str) -> Vec<(String, String, String)> {
 pub(super) fn deployments(context: &HealthContext, ages: &mut Ages) -> Findings {
     let state = context.state();
     let finding = |(name, _): (Name, &Network)| {
-        let key = Key::entry(pending_key(&name));
-        state.get(&key)?;
+        state.get(&Key::entry(pending_key(&name)))?;
         let status = deployment::status(state, &name);
-        let value = ages.since(context, &key, deployment::progress(state, &name));
+        let value = ages.since(context, deployment::progress(state, &name));
         let message = if !status.failure.is_empty() {
             format!("network {name} was not changed: {}", status.failure)
         } else if status.pending_revision > 0 && value >= STALLED_MS_MAX {
@@ -143,9 +141,9 @@ pub(super) fn deployments(context: &HealthContext, ages: &mut Ages) -> Findings 
 pub(super) fn releasing(context: &HealthContext, ages: &mut Ages) -> Findings {
     let state = context.state();
     let mut overdue = Vec::new();
-    for (key, record, partition) in unsettled::<Partition>(state) {
+    for (key, record, partition) in started_unsettled(state) {
         if matches!(partition.state, PartitionState::Releasing | PartitionState::Deleted)
-            && let age_ms @ RELEASING_MS_MAX.. = ages.of(context, key, record)
+            && let age_ms @ RELEASING_MS_MAX.. = ages.of(context, record)
             && let Some(id) = key.as_partition()
             // As in a move, a failing save raises `partition_failed`. An eviction would lose the state of the worker's other partitions.
             && !quorate_core::internal::policy::of_partition(state, &id)

@@ -141,7 +141,7 @@ fn finding(
         let options = Key::entry(options_key(network));
         let keys = [Key::partition(id), Key::of::<Replicas>(id), Key::set(network), options];
         let changed = keys.iter().filter_map(|key| Some(state.get(key)?.modified)).max();
-        changed.is_some_and(|at| ages.since(context, &keys[0], at) >= MISSING_MS_MAX)
+        changed.is_some_and(|at| ages.since(context, at) >= MISSING_MS_MAX)
     };
     let short: Vec<_> =
         shortage.partitions.iter().filter(|id| is_old(id) || error(id).is_some()).collect();

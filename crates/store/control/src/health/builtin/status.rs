@@ -37,7 +37,7 @@ pub(super) fn partitions(context: &HealthContext, ages: &mut Ages) -> Findings {
         let error = &status.error;
         let worker = status.worker.as_ref().map(Name::as_str).unwrap_or_default();
         let loading_ms = match status.state {
-            OwnerState::Loading => ages.of(context, key, record),
+            OwnerState::Loading => ages.of(context, record),
             _ => 0,
         };
         let trouble = if status.failures >= FAILURES_MAX {

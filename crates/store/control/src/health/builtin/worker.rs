@@ -24,7 +24,7 @@ pub(super) fn down(context: &HealthContext, ages: &mut Ages) -> Findings {
         if worker.state != WorkerState::Down {
             continue;
         }
-        let age_ms = ages.of(context, key, record);
+        let age_ms = ages.of(context, record);
         if age_ms > max && key.id::<Worker>().is_none_or(|name| !replaced.contains(&name)) {
             let name = key.text();
             let message = format!(
