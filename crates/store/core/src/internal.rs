@@ -44,7 +44,7 @@ pub use crate::{
         policy::timing,
         unsettled::{
             moving_partitions, owned_by, started_unsettled, started_unsettled_in, unsettled,
-            unsettled_in, with_unsettled,
+            unsettled_in, with_unsettled_and_replicas,
         },
     },
     sessions::{
@@ -136,8 +136,9 @@ pub mod shard_set {
                 worker::is_registered,
             },
             set::{
-                Members, SHARDS, SHARDS_MAX, ShardSet, definition_key, former, has_options,
-                lineage, names, options_of, refuse_as_network,
+                Members, SHARDS, SHARDS_MAX, ShardSet, definition_key,
+                filling::{SHARDS_PER_REVISION_MAX, is_filling, missing_shards},
+                former, has_options, lineage, names, options_of, refuse_as_network,
                 workers::{
                     RESIZABLE_LABEL, SETS_LABEL, WorkerOptions, initial_count, is_dedicated,
                     is_resizable, knows_sets, set_of, sets_of, shard_set_label, shown_worker,

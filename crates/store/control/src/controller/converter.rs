@@ -1,12 +1,16 @@
-//! Converts the shard sets that are still stored as networks, whether they come from an upgrade or from a backup.
+//! Converts the shard sets that are still stored as networks, whether they come from an upgrade or from a backup. It also adds the
+//! shards that a large set did not get when it was created.
 //!
 //! No setting pauses it: a conversion moves nothing, except that it repairs merged partitions.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, iter};
 
 use quorate_core::{
-    Command, Key, Name, Network, RecordValue as _, Revision, Set, SetCommand, Settings, State,
-    internal::shard_set::{self, former},
+    Command, Name, Network, Revision, Set, SetCommand, Settings, State,
+    internal::{
+        shard_set::{self, SHARDS_PER_REVISION_MAX, former, missing_shards},
+        timing::PLAN_MS,
+    },
 };
 use quorate_plan::Strategies;
 
@@ -15,8 +19,6 @@ use super::{
     runner::{Action, ActionCount, Controller, Now, Pace, Plan},
 };
 use crate::activity::{ControllerName, HoldReason};
-
-const REST_MS: u64 = 250;
 
 /// The controller that proposes each conversion that is due.
 #[derive(Debug, Default)]
@@ -30,7 +32,7 @@ pub(super) struct Converter {
 
 impl Controller for Converter {
     const NAME: ControllerName = ControllerName::Janitor;
-    const PACE: Pace = Pace::OnChange(|_| REST_MS);
+    const PACE: Pace = Pace::OnChange(|_| PLAN_MS);
     const ASSISTS: bool = true;
 
     fn label() -> &'static str {
@@ -59,20 +61,25 @@ impl Controller for Converter {
         !self.due.is_empty()
     }
 
-    fn plan(&mut self, _: &State, _: &Strategies, _: Now) -> Plan {
-        let convert = |name: Name| Action {
-            reason: format!("no worker of the shard set {name} needs it to be a network"),
-            command: Command::Set(SetCommand::Convert(name)),
-            tally: ActionCount::Planned(Vec::new()),
-        };
-        Ok(self.due.drain(..).map(convert).collect())
+    fn plan(&mut self, state: &State, _: &Strategies, _: Now) -> Plan {
+        let mut actions = Vec::new();
+        for name in self.due.drain(..) {
+            let (count, reason) = match missing_shards(state, &name) {
+                0 => (1, format!("no worker of the shard set {name} needs it to be a network")),
+                missing => (
+                    missing.div_ceil(SHARDS_PER_REVISION_MAX),
+                    format!("the shard set {name} gets more of its shards"),
+                ),
+            };
+            let command = Command::Set(SetCommand::Convert(name));
+            let action = Action { command, reason, tally: ActionCount::Planned(Vec::new()) };
+            actions.extend(iter::repeat_n(action, count as usize));
+        }
+        Ok(actions)
     }
 }
 
-/// Returns whether a set is still a network, or lacks the partitions of shards that were merged in one.
+/// Returns whether a set is still a network, or lacks shards.
 fn is_unfinished(state: &State, name: &Name) -> bool {
-    match state.get(&Key::set(name)).and_then(|record| Set::of(&record.value)) {
-        Some(set) => state.partitions_in(name) < set.count,
-        None => former::find(state, name).is_some(),
-    }
+    missing_shards(state, name) > 0 || former::find(state, name).is_some()
 }

@@ -15,7 +15,7 @@ use crate::{
         name::Name,
     },
     connections::connection::ConnectionState,
-    registry::status::OwnerState,
+    registry::{standbys::Replicas, status::OwnerState},
     store::{
         key_map::KeyMap,
         kind::RecordValue,
@@ -87,17 +87,27 @@ pub fn unsettled_in<'a>(
     partitions_in(state, &state.in_use.unsettled.all, network)
 }
 
-/// Returns the sets and networks that have unsettled partitions. Reads one key of each.
+/// Returns the sets and networks that have both unsettled partitions and records of [`Replicas`].
+///
+/// It skips ahead in one list to the next name of the other, so it reads about as many keys as the shorter list has names.
 #[must_use]
-pub fn with_unsettled(state: &State) -> Vec<Name> {
+pub fn with_unsettled_and_replicas(state: &State) -> Vec<Name> {
     let mut names = Vec::new();
-    let mut start = Key { kind: Partition::KIND, bytes: Bytes::new() };
+    let mut start = Bytes::new();
     loop {
-        let first = state.in_use.unsettled.all.iter_from(&start).next();
-        let Some(id) = first.and_then(|(key, ())| key.as_partition()) else { return names };
-        // The keys of its partitions begin with `NAME/`, and `0` is the character after the slash.
-        start.bytes = format!("{}0", id.network).into();
-        names.push(id.network);
+        let first = state.records.iter_from(&Key { kind: Replicas::KIND, bytes: start }).next();
+        let Some(id) = first.and_then(|(key, _)| key.id::<Replicas>()) else { return names };
+
+        let own = KeyRange::in_network(Partition::KIND, &id.network).first();
+        let next = state.in_use.unsettled.all.iter_from(&own).next();
+        let Some(next) = next.and_then(|(key, ())| key.as_partition()) else { return names };
+        if next.network == id.network {
+            // The keys of its partitions begin with `NAME/`, and `0` is the character after the slash.
+            start = format!("{}0", id.network).into();
+            names.push(id.network);
+        } else {
+            start = format!("{}/", next.network).into();
+        }
     }
 }
 

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use quorate_core::{
     Grant, Key, KeyRange, Kind, Name, Owner, Partition, PartitionId, PartitionState, Record,
     RecordValue as _, Replicas, Revision, SessionId, Set, State, Worker, WorkerState,
-    internal::{needs::Clearance, network_of_key, policy, unsettled},
+    internal::{needs::Clearance, network_of_key, policy, shard_set::is_filling, unsettled},
 };
 use quorate_plan::{
     cluster::{ClusterView, Wish},
@@ -152,7 +152,10 @@ impl Ledger {
         let now_ms = now_ms.max(state.time_ms());
         let due = self.due_scopes(now_ms);
         self.postponed.retain(|scope, _| due.contains_key(scope));
-        let mut due: Vec<_> = due.into_iter().collect();
+        // A new set is placed once it is whole, so that each worker gets its shards together.
+        let is_filling =
+            |scope: &Scope| matches!(scope, Scope::Sets(set) if is_filling(state, set));
+        let mut due: Vec<_> = due.into_iter().filter(|(scope, _)| !is_filling(scope)).collect();
         let sizes = self.waiting_by_scope();
         due.sort_by_key(|(scope, _)| sizes.get(scope).copied());
 

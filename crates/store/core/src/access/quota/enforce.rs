@@ -26,7 +26,10 @@ use crate::{
         level::{WITH_BOUNDED_SPILLS, WITH_SHARES},
     },
     keys::expiry::{Deadline, ExpiryCommand, expires_at_ms, transaction_of},
-    registry::policy::PolicyCommand,
+    registry::{
+        policy::PolicyCommand,
+        set::{Set, filling::missing_shards},
+    },
     store::{
         command::{Command, Guard},
         rejection::{Reason, Rejection},
@@ -85,6 +88,7 @@ impl State {
                 of_prefixes.entry(prefix).or_insert((quota, Usage::default())).1 += growth;
             }
         }
+        of_store += self.usage_of_later_shards(command, changes);
         // Freed spilled bytes are never credited to data, which would turn the reserve into data.
         let judged = |growth: Usage| match self.level >= WITH_BOUNDED_SPILLS {
             true if !is_spill && growth.bytes(Class::Spilled) > 0 => {
@@ -108,6 +112,23 @@ impl State {
             }
         }
         Ok(())
+    }
+
+    /// Returns the usage of the shards that a new set gets in later revisions, and of those that other sets still wait for. No
+    /// quota refuses them then.
+    fn usage_of_later_shards(&self, command: &Command, changes: &[Change]) -> Usage {
+        let Command::Set(SetCommand::Create { count: Some(count), .. }) = command else {
+            return Usage::default();
+        };
+        let shards = || changes.iter().filter(|change| change.key.kind == Kind::Partition);
+        let later = u64::from(*count).saturating_sub(shards().count() as u64);
+        let Some(last) = shards().next_back().filter(|_| later > 0) else {
+            return Usage::default();
+        };
+
+        let of_others = self.all::<Set>().map(|(name, _)| u64::from(missing_shards(self, &name)));
+        let each = Usage::growth(&last.key, None, last.current.as_deref().map(|it| &it.value));
+        Usage::of_data(each.total() * (later + of_others.sum::<u64>()))
     }
 
     /// Rejects a large reply if the store has no capacity to cache it.

@@ -86,6 +86,10 @@ impl Usage {
         Self::of(Class::Replies, bytes)
     }
 
+    pub(super) fn of_data(bytes: u64) -> Self {
+        Self::of(Class::Data, bytes)
+    }
+
     /// Returns the usage of a network's record of this size.
     pub(super) fn of_spec(bytes: u64) -> Self {
         Self::of(Class::Data, STRUCTURE_FACTOR * bytes)

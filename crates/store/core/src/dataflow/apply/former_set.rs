@@ -26,7 +26,7 @@ use crate::{
         options::ownership_options,
         policy::DeletedSet,
         set::{
-            Set, ShardSet, ShardSetOptions, declared,
+            Set, ShardSet, ShardSetOptions, declared, filling,
             former::{self, SHARDS_MAX, process_id},
             new_partition, not_converted, options_of, refuse_as_network,
             workers::RESIZABLE_LABEL,
@@ -169,9 +169,7 @@ pub(crate) fn convert(draft: &mut Draft<'_>, name: &Name) -> Reply {
         convert_partitions(draft, name);
         set::adopt_workers(draft, name);
     } else if let Some(found) = state.value::<Set>(&Key::set(name)) {
-        let is_missing =
-            |number: &u32| state.partition(&PartitionId::new(name.clone(), *number)).is_none();
-        set::add_shards(draft, name, found, (0..found.count).filter(is_missing));
+        set::add_shards(draft, name, found, filling::next_shards(state, name, found));
     }
     Reply::Changed { changed: 1 }
 }

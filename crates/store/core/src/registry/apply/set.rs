@@ -15,7 +15,9 @@ use crate::{
     registry::{
         policy::{BreakerOf, DeletedSet, LostPools},
         set::{
-            Members, SHARDS_MAX, Set, ShardSet, ShardSetOptions, declared, former, new_partition,
+            Members, SHARDS_MAX, Set, ShardSet, ShardSetOptions, declared,
+            filling::SHARDS_PER_REVISION_MAX,
+            former, new_partition,
             workers::{counting_shards, set_of},
         },
     },
@@ -55,7 +57,10 @@ pub(crate) fn create(
         is_resized: restored.is_some(),
         ..configured
     };
-    add_shards(draft, name, &set, 0..set.count);
+    // What a deleted set has left behind refers to its shards, so those return at once.
+    let is_new = restored.is_none() && state.all_in::<Partition>(name).next().is_none();
+    let first = if is_new { set.count.min(SHARDS_PER_REVISION_MAX) } else { set.count };
+    add_shards(draft, name, &set, 0..first);
     put(draft, name, set);
     adopt_workers(draft, name);
     Ok(Reply::Changed { changed: 1 })
@@ -279,7 +284,7 @@ pub(crate) fn resize(draft: &mut Draft<'_>, name: &Name, count: u32) -> Result<R
         return Ok(Reply::Changed { changed: 0 });
     }
     if state.partitions_in(name) < before {
-        return Err(resize::refusal(name, "its merged partitions have yet to be released"));
+        return Err(resize::refusal(name, "it does not have all its shards yet"));
     }
     let set = ShardSet::of_record(name, stored);
     let needs = Needs::in_set(state, stored, None);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{PolicyId, PolicyRecord};
+use super::{PolicyId, PolicyRecord, claimed_by};
 use crate::{
     base::{key::Key, name::Name},
     store::{internal_records::InternalRecords, record::Worker, state::State},
@@ -52,7 +52,11 @@ impl PolicySnapshot {
                     continue;
                 }
                 // A cordoned name need not have a worker, and still ends the wait for its return.
-                Some(PolicyId::Cordon(_) | PolicyId::Upgraded) | None => PolicySubject::Cluster,
+                Some(PolicyId::Cordon(name)) => {
+                    subjects.extend(claimed_by(state, &name).cloned().map(PolicySubject::Network));
+                    PolicySubject::Worker(name)
+                }
+                Some(PolicyId::Upgraded) | None => PolicySubject::Cluster,
             };
             subjects.insert(subject);
         }

@@ -8,7 +8,7 @@
 use std::{borrow::Cow, collections::BTreeMap};
 
 use super::{
-    Set, ShardSet, new_partition,
+    ShardSet, new_partition,
     workers::{RESIZABLE_LABEL, initial_count, knows_sets},
 };
 use crate::{
@@ -18,11 +18,9 @@ use crate::{
         name::Name,
         resources::Resources,
     },
-    registry::unsettled::unsettled_in,
     store::{
         record::{
-            Network, NetworkSpec, Partition, PartitionPolicy, PartitionState, PlacedProcess,
-            Process, Worker,
+            Network, NetworkSpec, Partition, PartitionPolicy, PlacedProcess, Process, Worker,
         },
         state::State,
     },
@@ -112,10 +110,8 @@ pub fn shards(processes: &[PlacedProcess]) -> impl Iterator<Item = u32> {
 /// is never converted. The shards of merged partitions are created in a second step, once their owners have released those.
 #[must_use]
 pub fn is_conversion_due(state: &State, name: &Name) -> bool {
-    if let Some(set) = state.value::<Set>(&Key::set(name)) {
-        let is_deleted = |partition: &Partition| partition.state == PartitionState::Deleted;
-        return state.partitions_in(name) < set.count
-            && !unsettled_in(state, name).map(|(.., found)| found).any(is_deleted);
+    if state.get(&Key::set(name)).is_some() {
+        return super::filling::is_filling(state, name);
     }
     let Some(network) = state.value::<Network>(&Key::network(name)) else { return false };
     let Some(set) = of(name, &network.spec).filter(|_| state.level() >= WITH_SETS) else {

@@ -11,14 +11,15 @@
 //!   ownership has ended, in a higher epoch.
 //! - Sets and networks share their names and permissions, and no command for networks applies to a set.
 //!
-//! `workers` says who serves a set, and `declared` which options their code has asked for. Releases up to 0.6.0 stored a set as a
-//! network. `former` reads that form, and [`ShardSet::find`] returns a set in either.
+//! `workers` says who serves a set, `declared` which options their code has asked for, and `filling` how a large set gets its
+//! shards. Releases up to 0.6.0 stored a set as a network. `former` reads that form, and [`ShardSet::find`] returns a set in either.
 
 pub(crate) mod declared;
+pub(crate) mod filling;
 pub mod former;
 pub(crate) mod workers;
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::LazyLock};
 
 use serde::{Deserialize, Serialize};
 
@@ -94,7 +95,8 @@ pub enum SetCommand {
     },
     /// Deletes a set with its partitions. Their owners are fenced at once.
     Delete(Name),
-    /// Stores a set that is still a network as a record, if that is [due](former::is_conversion_due).
+    /// Stores a set that is still a network as a record, if that is [due](former::is_conversion_due). To a record, it
+    /// adds some of the shards that it lacks.
     Convert(Name),
     /// Like `Change`, as a step towards a whole list. It is rejected as a stale plan if the set has other partitions than it was
     /// compared with. Otherwise two lists that each keep half of a set could empty it.
@@ -364,9 +366,10 @@ pub fn refuse_as_network(state: &State, name: &Name) -> Result<(), Rejection> {
 
 /// Returns a partition as it is created in a set without needs.
 pub(crate) fn new_partition() -> Partition {
+    static ONE_SHARD: LazyLock<Resources> = LazyLock::new(|| [(shards(), 1)].into_iter().collect());
     Partition {
         processes: Vec::new(),
-        demand: [(shards(), 1)].into_iter().collect(),
+        demand: ONE_SHARD.clone(),
         load_ppm: 0,
         owner: None,
         epoch: None,

@@ -6,7 +6,9 @@ use quorate_core::{
     internal::{
         link::{LinkCommand, edges_from},
         policy::PolicyCommand,
-        shard_set::{ShardSet, WITH_SETS, check_no_remnant, create, has_options, options_of},
+        shard_set::{
+            ShardSet, WITH_SETS, check_no_remnant, create, has_options, is_filling, options_of,
+        },
         view::{Rows, View},
     },
     streams::view::{Route, RouteState},
@@ -22,6 +24,7 @@ use quorate_proto::{
     v1,
 };
 use quorate_replica::{outcome::Freshness, overload::cost::READ_MAX};
+use tokio::time::timeout_at;
 use tonic::{Request, Status};
 
 use super::{network::of_network, partitions::Partitions};
@@ -79,11 +82,8 @@ impl Partitions {
             // A retry gets the outcome of its first attempt, from the log.
             let is_retry = sender.kept(&view.state).is_some();
             if !is_retry && exists(&view.state, &wanted, &options).map_err(ErrorDetails::from)? {
-                return Ok(changed(
-                    header,
-                    summarize(view.state.clone(), wanted.name).await?,
-                    false,
-                ));
+                let state = self.once_filled(&wanted.name, &sender).await;
+                return Ok(changed(header, summarize(state, wanted.name).await?, false));
             }
             let command = create(&view.state, &wanted, &options);
             let level = view.state.level();
@@ -213,13 +213,24 @@ impl Partitions {
         sender: &Sender,
     ) -> Changed {
         let mut set = v1::ShardSet { name: name.to_string(), ..Default::default() };
-        if let Ok(view) =
-            self.reader.read(Freshness::AtLeast(header.revision), &sender.caller).await
-            && let Ok(found) = summarize(view.state.clone(), name).await
+        if self.reader.read(Freshness::AtLeast(header.revision), &sender.caller).await.is_ok()
+            && let Ok(found) = summarize(self.once_filled(&name, sender).await, name).await
         {
             set = found;
         }
         Ok(changed(header, set, has_changed))
+    }
+
+    /// Returns the state once the leader has added all shards of a new set, or else at the caller's deadline.
+    async fn once_filled(&self, name: &Name, sender: &Sender) -> State {
+        let coordinator = self.reader.coordinator();
+        let mut applied = coordinator.applied();
+        while is_filling(&coordinator.view().state, name) {
+            if !matches!(timeout_at(sender.caller.deadline, applied.changed()).await, Ok(Ok(()))) {
+                break;
+            }
+        }
+        coordinator.view().state.clone()
     }
 }
 

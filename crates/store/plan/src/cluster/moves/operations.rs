@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
-    Kind, Name, Partition, PartitionId, Replicas, State, WorkerState,
+    Name, Partition, PartitionId, Replicas, State, WorkerState,
     internal::{
         needs::{has_new_needs, is_outdated},
         policy::{
@@ -13,7 +13,7 @@ use quorate_core::{
             ownership_options,
         },
         room::{Room, is_protected},
-        unsettled_in, with_unsettled,
+        unsettled_in, with_unsettled_and_replicas,
     },
 };
 
@@ -75,7 +75,7 @@ pub fn may_have_operations(state: &State, selection: &Selection) -> bool {
         || selection.networks(state).iter().any(|name| may_resize(state, name))
 }
 
-/// Returns the scopes that may have an operation. It reads one unsettled partition of each set that has any.
+/// Returns the scopes that may have an operation.
 #[must_use]
 pub fn scopes_with_operations(state: &State, scopes: &Scopes) -> BTreeSet<Scope> {
     let mut names: Vec<&Name> = Vec::new();
@@ -87,11 +87,8 @@ pub fn scopes_with_operations(state: &State, scopes: &Scopes) -> BTreeSet<Scope>
     let mut found: BTreeSet<Scope> =
         names.iter().map(|name| scopes.of_network(name).clone()).collect();
 
-    if state.records_of(Kind::Replicas).next().is_some() {
-        for name in with_unsettled(state).iter().filter(|name| may_resize(state, name)) {
-            found.insert(scopes.of_network(name).clone());
-        }
-    }
+    let resizing = with_unsettled_and_replicas(state);
+    found.extend(resizing.iter().map(|name| scopes.of_network(name).clone()));
     found
 }
 

@@ -5,13 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_core::{
     Change, Command, Key, KeyRange, Kind, Name, Partition, PartitionId, PartitionNeeds,
     PartitionState, Reason, Record, RecordValue as _, Rejection, SetCommand, State,
-    internal::shard_set::{Members, options_of, require_named, size_after},
+    internal::shard_set::{
+        Members, SHARDS_PER_REVISION_MAX, options_of, require_named, size_after,
+    },
 };
 use quorate_proto::ConvertError;
 use serde::Serialize;
 
 /// The most shards that one command changes. With the longest names, its revision still fits a watcher's message of 4 MiB.
-pub(super) const BATCH_NAMES_MAX: usize = 2_000;
+pub(super) const BATCH_NAMES_MAX: usize = SHARDS_PER_REVISION_MAX as usize;
 /// The part of that message that one shard may take, without its needs and labels.
 const SHARD_BYTES_MAX: usize = 2_000;
 /// The bytes of a need or a label in a message, besides its text.

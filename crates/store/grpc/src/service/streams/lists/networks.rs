@@ -147,9 +147,12 @@ impl List for v1::ListConnectionsRequest {
 impl List for v1::ListHoldsRequest {
     type Response = v1::ListHoldsResponse;
 
-    /// Holds depend on the policy records of all networks.
+    /// The holds of one partition depend on the others of its set or network.
     fn range(&self) -> Result<KeyRange, ConvertError> {
-        Ok(KeyRange::all(Kind::Partition))
+        match PartitionId::parse(&self.partition) {
+            Some(id) => Ok(KeyRange::in_network(Kind::Partition, &id.network)),
+            None => range(Kind::Partition, &self.network),
+        }
     }
 
     fn need(&self) -> Result<Need, ConvertError> {

@@ -82,6 +82,7 @@ pub(in crate::service) async fn routes(
     let with_holds = only_at_present(request.with_holds, request.at_revision, "with_holds")?;
 
     let cost = match request.only {
+        _ if with_holds && filter.network.is_some() => Cost::Scan,
         _ if with_holds => Cost::Cluster,
         Some(Only::Worker(_)) => Cost::Indexed,
         Some(_) => Cost::Row,
