@@ -14,7 +14,7 @@ use quorate_testkit::internal::simulated;
 
 use self::{
     run::{Work, grpc_path, measure},
-    script::{Growth, Script},
+    script::Script,
 };
 use crate::raw::METHODS;
 
@@ -46,16 +46,15 @@ async fn no_rpc_works_more_beside_ten_times_the_unrelated_data() {
     let mut findings = Vec::new();
     for call in script.counted() {
         let (small, large) = (small[&call.line], large[&call.line]);
-        let verdict = match (grows(small, large), &call.growth) {
-            (false, None) => "",
-            (false, Some(_)) => ": does not grow, although it may",
-            (true, None) => ": GROWS",
-            (true, Some(Growth::Inherent)) => ": grows by its nature",
-            (true, Some(Growth::Avoidable)) => ": still grows",
+        let verdict = match (grows(small, large), call.may_grow) {
+            (false, false) => "",
+            (false, true) => ": does not grow, although it may",
+            (true, false) => ": GROWS",
+            (true, true) => ": grows by its nature",
         };
         let row = format!("line {}, {}: {small} -> {large}{verdict}", call.line, call.method);
         println!("{row}");
-        if grows(small, large) && call.growth.is_none() {
+        if grows(small, large) && !call.may_grow {
             findings.push(row);
         }
     }

@@ -36,7 +36,8 @@ pub(super) struct Call {
     pub(super) captures: Vec<(String, String)>,
     /// A part of the error that the call must fail with.
     pub(super) refusal: Option<String>,
-    pub(super) growth: Option<Growth>,
+    /// Whether its work grows by its nature. The script gives the reason in words.
+    pub(super) may_grow: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -45,12 +46,6 @@ pub(super) enum Mode {
     Setup,
     /// The script does not wait for the response.
     Background,
-}
-
-/// Why a call's work may grow. The script gives the reason in words.
-pub(super) enum Growth {
-    Inherent,
-    Avoidable,
 }
 
 impl Script {
@@ -112,7 +107,7 @@ impl Call {
             request: request.to_owned(),
             captures: Vec::new(),
             refusal: None,
-            growth: None,
+            may_grow: false,
         })
     }
 
@@ -124,8 +119,7 @@ impl Call {
         }
         match detail.split_once(": ")? {
             ("refused", text) => self.refusal = Some(text.to_owned()),
-            ("grows", _) => self.growth = Some(Growth::Inherent),
-            ("still grows", _) => self.growth = Some(Growth::Avoidable),
+            ("grows", _) => self.may_grow = true,
             _ => return None,
         }
         Some(())
