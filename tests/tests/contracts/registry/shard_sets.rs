@@ -1,5 +1,7 @@
 //! Shard sets as objects: creating, listing, changing, resizing and deleting them.
 
+use std::{num::NonZeroU64, time::Duration};
+
 use futures::future::join_all;
 use quorate_client::{Error, Reason, registry::shard_sets::ShardSetOptions};
 use quorate_core::{MemberId, fixtures::name};
@@ -195,4 +197,35 @@ async fn an_old_library_configures_a_set_that_is_a_network_and_is_told_to_upgrad
         assert_eq!(refused.code(), Code::FailedPrecondition);
         assert!(refused.message().contains("upgrade its Quorate library"), "{refused}");
     }
+}
+
+#[tokio::test(crate = "simulated")]
+async fn a_large_set_is_whole_when_its_creation_returns_although_the_leader_crashes() {
+    let mut cluster = SimCluster::serving(3).await;
+    let (client, carts) = (cluster.client(), name("carts"));
+    let leader = cluster.leader(Duration::from_secs(10)).await.unwrap();
+    let creation =
+        tokio::spawn(client.create_shard_set(&carts, 4_001, options(|_| ())).into_future());
+
+    let coordinator = cluster.coordinator(leader).unwrap().clone();
+    let mut applied = coordinator.applied();
+    while coordinator.view().state.partitions_in(&carts) == 0 {
+        applied.changed().await.unwrap();
+    }
+    assert_eq!(coordinator.view().state.partitions_in(&carts), 2_000);
+    drop((coordinator, applied));
+    cluster.crash(leader);
+
+    assert_eq!(creation.await.unwrap().unwrap().value.shard_set.unowned, 4_001);
+}
+
+#[tokio::test(crate = "simulated")]
+async fn a_large_set_is_refused_if_only_its_first_shards_fit_the_quota() {
+    let cluster = SimCluster::serving(1).await;
+    let (client, carts) = (cluster.client(), name("carts"));
+    client.set_quota("", NonZeroU64::new(8 << 20)).await.unwrap();
+
+    let refused = client.create_shard_set(&carts, 100_000, options(|_| ())).await;
+    assert_eq!(refusal(refused).0, Reason::QuotaExceeded);
+    client.create_shard_set(&carts, 2_000, options(|_| ())).await.unwrap();
 }
