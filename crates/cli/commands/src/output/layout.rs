@@ -3,7 +3,7 @@
 //! Where the columns do not fit, text is wrapped at spaces, and a final prose column moves below its row.
 //!
 //! `comfy-table` 8.0.1 cannot replace this. It breaks a word that is wider than its column, so one number reads as two. It cannot
-//! move a column below its row. It pads every row to a huge key, and breaks that key at 65,535 characters. It also takes over
+//! move a column below its row. It pads every row to a huge key, and breaks that key at 65,535 characters. It also takes about
 //! three times as long for 30,000 rows.
 
 use std::fmt;
