@@ -28,7 +28,7 @@ pub use crate::{
         log_limit::LogLimit,
     },
     cluster::level::{any_status, confirmed_level},
-    cluster::{GetStall, fault_tolerance, replication_stall},
+    cluster::{fault_tolerance, replication_stall},
     connections::{links::LinkKeeper, peers::Peers},
     dataflow::{
         deployment::{
@@ -38,7 +38,7 @@ pub use crate::{
         namesake::other_network,
     },
     error::is_denial,
-    keys::export::{Export, ExportEntries, export},
+    keys::export::{Export, export},
     registry::{
         loads::{Observations, partition_loads, worker_loads},
         ownership::{
@@ -60,7 +60,7 @@ pub use crate::{
     sessions::{
         job::{job_field, job_of},
         locks::{
-            contenders::{ListLocks, list_locks},
+            contenders::list_locks,
             own_session::{lock_in_new_session, lock_in_own_session},
         },
     },

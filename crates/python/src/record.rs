@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream, stream::BoxStream};
 use pyo3::{prelude::*, types::PyString};
-use quorate_client::{Call, Error, ResumeToken, WatchedChange, keys::records::Range};
+use quorate_client::{Call, Error, Page, ResumeToken, WatchedChange, keys::records::Range};
 use quorate_core::{Key, KeyedRecord, Revision, Versioned};
 use tokio::sync::Mutex;
 
@@ -82,7 +82,7 @@ pub(crate) struct Scan {
 }
 
 impl Scan {
-    pub(crate) fn new(face: CallAdapter, call: Call<Range>, page: u32) -> Self {
+    pub(crate) fn new(face: CallAdapter, call: Call<Range, Page>, page: u32) -> Self {
         let page = if page == 0 { usize::MAX } else { page as usize };
         let pages = stream::once(call.all()).map_ok(move |all| {
             let mut records = all.value.into_iter();

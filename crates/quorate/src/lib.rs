@@ -101,10 +101,7 @@ pub mod store {
         access::security::{Certificate, Certificates, Credentials, Files, Security, TlsError},
         dataflow::network_file,
         entries,
-        keys::{
-            records::{Count, Delete, Get, Keys, Put, Range},
-            transaction::Commit,
-        },
+        keys::{records::Range, transaction::Commit},
         sessions::session::Clock,
     };
     pub use quorate_core::{

@@ -5,10 +5,8 @@
 use std::{fs, path::Path};
 
 /// The items that may mention internal types, since no program is given one or asked for one.
-const EXCEPTIONS: [&str; 5] = [
+const EXCEPTIONS: [&str; 3] = [
     // The wire format of calls.
-    "quorate::calls::Carried::",
-    "quorate::calls::Operation::",
     "quorate::store::Header::of(",
     // The kinds of records that are hidden from clients.
     "quorate::store::Record::",

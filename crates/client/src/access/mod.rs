@@ -12,14 +12,12 @@ use quorate_core::{
 };
 use quorate_proto::{
     ConvertError,
-    convert::{access::roles, record::keyed_records},
+    convert::{access::roles, record::keyed_records, texts},
+    rpc::access,
     v1,
 };
 
-use crate::{
-    call::{Call, Carried, Operation, Read, Write, rpc},
-    client::Client,
-};
+use crate::{call::Call, client::Client};
 
 impl Client {
     /// Creates a role or replaces its permissions.
@@ -35,13 +33,16 @@ impl Client {
     /// # Ok(())
     /// # }
     /// ```
-    pub fn put_role(&self, name: &Name, role: Role) -> Call<PutRole> {
-        Call::new(self, PutRole { name: name.clone(), role: Arc::new(role) })
+    pub fn put_role(&self, name: &Name, role: Role) -> Call<access::PutRole> {
+        let role = Some((&role).into());
+        let request = v1::PutRoleRequest { name: name.to_string(), role, context: None };
+        Call::write(self, access::PutRole(request))
     }
 
     /// Deletes a role. Fails with reason `PRECONDITION_FAILED` while an account has the role.
-    pub fn delete_role(&self, name: &Name) -> Call<DeleteRole> {
-        Call::new(self, DeleteRole { name: name.clone() })
+    pub fn delete_role(&self, name: &Name) -> Call<access::DeleteRole> {
+        let request = v1::DeleteRoleRequest { name: name.to_string(), context: None };
+        Call::write(self, access::DeleteRole(request))
     }
 
     /// Creates an account or replaces its roles. Existing tokens are kept.
@@ -49,110 +50,52 @@ impl Client {
         &self,
         name: &AccountName,
         roles: impl IntoIterator<Item = Name>,
-    ) -> Call<PutAccount> {
-        let roles = roles.into_iter().collect();
-        Call::new(self, PutAccount { name: name.clone(), roles })
+    ) -> Call<access::PutAccount> {
+        let roles = texts(BTreeSet::from_iter(roles));
+        let request = v1::PutAccountRequest { name: name.to_string(), roles, context: None };
+        Call::write(self, access::PutAccount(request))
     }
 
     /// Deletes an account and its tokens, and closes its open streams.
-    pub fn delete_account(&self, name: &AccountName) -> Call<DeleteAccount> {
-        Call::new(self, DeleteAccount { name: name.clone() })
+    pub fn delete_account(&self, name: &AccountName) -> Call<access::DeleteAccount> {
+        let request = v1::DeleteAccountRequest { name: name.to_string(), context: None };
+        Call::write(self, access::DeleteAccount(request))
     }
 
     /// Adds a token to an account. Only the hash is sent, so only the holder knows the token
     /// itself. `id` identifies the token in later calls.
-    pub fn add_token(&self, account: &AccountName, id: &Name, token: Token) -> Call<AddToken> {
-        Call::new(self, AddToken { account: account.clone(), id: id.clone(), token })
+    pub fn add_token(
+        &self,
+        account: &AccountName,
+        id: &Name,
+        token: Token,
+    ) -> Call<access::AddToken> {
+        let request = v1::AddTokenRequest {
+            account: account.to_string(),
+            id: id.to_string(),
+            token: Some((&token).into()),
+            context: None,
+        };
+        Call::write(self, access::AddToken(request))
     }
 
     /// Revokes a token and closes the streams that were opened with it.
-    pub fn revoke_token(&self, account: &AccountName, id: &Name) -> Call<RevokeToken> {
-        Call::new(self, RevokeToken { account: account.clone(), id: id.clone() })
+    pub fn revoke_token(&self, account: &AccountName, id: &Name) -> Call<access::RevokeToken> {
+        let account = account.to_string();
+        let request = v1::RevokeTokenRequest { account, id: id.to_string(), context: None };
+        Call::write(self, access::RevokeToken(request))
     }
 
     /// Lists all roles and accounts, sorted by name.
-    pub fn list_access(&self) -> Call<ListAccess> {
-        Call::new(self, ListAccess)
+    pub fn list_access(&self) -> Call<access::List, FoundAccess> {
+        Call::read(self, access::List(Default::default())).decode(found_access).in_pages()
     }
 
     /// Returns this client's authenticated account and its permissions.
-    pub fn who_am_i(&self) -> Call<WhoAmI> {
-        Call::new(self, WhoAmI)
+    pub fn who_am_i(&self) -> Call<access::WhoAmI, Caller> {
+        Call::read(self, access::WhoAmI(Default::default())).decode(caller)
     }
 }
-
-macro_rules! changes {
-    ($(
-        $(#[$doc:meta])+
-        $name:ident $declared:tt $method:ident($request:ident) -> $answer:ident,
-        |$this:ident, $context:ident| $message:expr;
-    )+) => {$(
-        $(#[$doc])+
-        #[derive(Debug, Clone)]
-        pub struct $name $declared
-
-        impl Write for $name {}
-
-        impl Operation for $name {
-            type Output = ();
-            rpc!(Write, access_service_client::AccessServiceClient.$method($request) -> $answer);
-
-            fn request(&self, carried: Carried) -> v1::$request {
-                let ($this, $context) = (self, carried.context);
-                $message
-            }
-
-            fn read(&self, _answer: v1::$answer) -> Result<(), ConvertError> {
-                Ok(())
-            }
-        }
-    )+};
-}
-
-changes! {
-    /// Creates or replaces a role.
-    PutRole { name: Name, role: Arc<Role> } put_role(PutRoleRequest) -> PutRoleResponse,
-    |this, context| {
-        let role = Some(this.role.as_ref().into());
-        v1::PutRoleRequest { name: this.name.to_string(), role, context }
-    };
-
-    /// Deletes a role.
-    DeleteRole { name: Name } delete_role(DeleteRoleRequest) -> DeleteRoleResponse,
-    |this, context| v1::DeleteRoleRequest { name: this.name.to_string(), context };
-
-    /// Creates an account or replaces its roles.
-    PutAccount { name: AccountName, roles: BTreeSet<Name> }
-    put_account(PutAccountRequest) -> PutAccountResponse,
-    |this, context| {
-        let roles = this.roles.iter().map(ToString::to_string).collect();
-        v1::PutAccountRequest { name: this.name.to_string(), roles, context }
-    };
-
-    /// Deletes an account.
-    DeleteAccount { name: AccountName } delete_account(DeleteAccountRequest) -> DeleteAccountResponse,
-    |this, context| v1::DeleteAccountRequest { name: this.name.to_string(), context };
-
-    /// Adds a token.
-    AddToken { account: AccountName, id: Name, token: Token }
-    add_token(AddTokenRequest) -> AddTokenResponse,
-    |this, context| {
-        let (account, id) = (this.account.to_string(), this.id.to_string());
-        v1::AddTokenRequest { account, id, token: Some((&this.token).into()), context }
-    };
-
-    /// Revokes a token.
-    RevokeToken { account: AccountName, id: Name }
-    revoke_token(RevokeTokenRequest) -> RevokeTokenResponse,
-    |this, context| {
-        let (account, id) = (this.account.to_string(), this.id.to_string());
-        v1::RevokeTokenRequest { account, id, context }
-    };
-}
-
-/// Lists roles and accounts.
-#[derive(Debug, Clone)]
-pub struct ListAccess;
 
 /// All roles and accounts, by name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -164,26 +107,23 @@ pub struct FoundAccess {
     pub accounts: Vec<(AccountName, Versioned<Account>)>,
 }
 
-impl Read for ListAccess {}
+/// A client's identity and permissions, as the cluster sees them.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Caller {
+    /// The account. `None` if the client presented neither a certificate nor a token.
+    pub account: Option<AccountName>,
+    /// Whether the caller has all permissions.
+    pub is_unlimited: bool,
+    /// The account's roles.
+    pub roles: Vec<Name>,
+    /// The permissions that the roles grant.
+    pub permissions: Vec<Permission>,
+}
 
-impl Operation for ListAccess {
-    type Output = FoundAccess;
-    rpc!(
-        Read,
-        in pages,
-        access_service_client::AccessServiceClient.list(ListAccessRequest) -> ListAccessResponse
-    );
-
-    fn request(&self, carried: Carried) -> v1::ListAccessRequest {
-        v1::ListAccessRequest { read: Some(carried.read.into()) }
-    }
-
-    fn read(&self, answer: v1::ListAccessResponse) -> Result<FoundAccess, ConvertError> {
-        Ok(FoundAccess {
-            roles: values(answer.roles, "roles")?,
-            accounts: values(answer.accounts, "accounts")?,
-        })
-    }
+fn found_access(response: v1::ListAccessResponse) -> Result<FoundAccess, ConvertError> {
+    let roles = values(response.roles, "roles")?;
+    Ok(FoundAccess { roles, accounts: values(response.accounts, "accounts")? })
 }
 
 /// A typed record with its id.
@@ -204,47 +144,15 @@ fn values<T: RecordValue + Clone>(
     found.ok_or_else(|| ConvertError::new(field, "unexpected record kind"))
 }
 
-/// Reads the caller's account and permissions.
-#[derive(Debug, Clone)]
-pub struct WhoAmI;
-
-/// A client's identity and permissions, as the cluster sees them.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Caller {
-    /// The account. `None` if the client presented neither a certificate nor a token.
-    pub account: Option<AccountName>,
-    /// Whether the caller has all permissions.
-    pub is_unlimited: bool,
-    /// The account's roles.
-    pub roles: Vec<Name>,
-    /// The permissions that the roles grant.
-    pub permissions: Vec<Permission>,
-}
-
-impl Read for WhoAmI {}
-
-impl Operation for WhoAmI {
-    type Output = Caller;
-    rpc!(
-        Read,
-        access_service_client::AccessServiceClient.who_am_i(WhoAmIRequest) -> WhoAmIResponse
-    );
-
-    fn request(&self, carried: Carried) -> v1::WhoAmIRequest {
-        v1::WhoAmIRequest { read: Some(carried.read.into()) }
-    }
-
-    fn read(&self, answer: v1::WhoAmIResponse) -> Result<Caller, ConvertError> {
-        let permission = |text: &String| {
-            text.parse::<Permission>()
-                .map_err(|error| ConvertError::new("permissions", error.to_string()))
-        };
-        Ok(Caller {
-            account: AccountName::new(&answer.account).ok(),
-            is_unlimited: answer.unlimited,
-            roles: roles(answer.roles)?,
-            permissions: answer.permissions.iter().map(permission).collect::<Result<_, _>>()?,
-        })
-    }
+fn caller(response: v1::WhoAmIResponse) -> Result<Caller, ConvertError> {
+    let permission = |text: &String| {
+        text.parse::<Permission>()
+            .map_err(|error| ConvertError::new("permissions", error.to_string()))
+    };
+    Ok(Caller {
+        account: AccountName::new(&response.account).ok(),
+        is_unlimited: response.unlimited,
+        roles: roles(response.roles)?,
+        permissions: response.permissions.iter().map(permission).collect::<Result<_, _>>()?,
+    })
 }

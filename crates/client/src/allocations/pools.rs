@@ -3,27 +3,26 @@
 use std::sync::Arc;
 
 use quorate_core::{
-    Allocation, AllocationId, Epoch, Holder, Key, KeyRange, KeyedRecord, Kind, Name, Pool, Record,
+    Allocation, AllocationId, Epoch, Holder, Key, KeyRange, KeyedRecord, Kind, Name, Pool,
     RequestAllocation, Resources, Versioned,
 };
 use quorate_proto::{
     ConvertError,
     convert::{
-        name,
-        pool::allocation_id,
-        record::{keyed_record, keyed_records, resources},
+        Within as _, each, name, pool::allocation_id, record::resources, required, text_or_empty,
     },
+    rpc::resource,
     v1,
 };
 
 use crate::{
     call::{
-        Call, Carried, Operation, Read, Response, Write,
+        Call, Response,
         pages::{self, Continued},
-        rpc,
     },
     client::Client,
     error::Error,
+    keys::typed,
 };
 
 impl Client {
@@ -55,24 +54,43 @@ impl Client {
     /// # Ok(())
     /// # }
     /// ```
-    pub fn put_pool(&self, name: &Name, pool: Pool) -> Call<PutPool> {
-        Call::new(self, PutPool { name: name.clone(), pool: Arc::new(pool) })
+    pub fn put_pool(&self, name: &Name, pool: Pool) -> Call<resource::PutPool> {
+        let pool = Some((&pool).into());
+        let request = v1::PutPoolRequest { name: name.to_string(), pool, context: None };
+        Call::write(self, resource::PutPool(request))
     }
 
     /// Deletes a pool. Fails with reason `PRECONDITION_FAILED` while the pool has allocations.
-    pub fn delete_pool(&self, name: &Name) -> Call<DeletePool> {
-        Call::new(self, DeletePool(name.clone()))
+    pub fn delete_pool(&self, name: &Name) -> Call<resource::DeletePool> {
+        let request = v1::DeletePoolRequest { name: name.to_string(), context: None };
+        Call::write(self, resource::DeletePool(request))
     }
 
     /// Lists all pools with their usage, sorted by name.
-    pub fn list_pools(&self) -> Call<ListPools> {
-        Call::new(self, ListPools)
+    pub fn list_pools(&self) -> Call<resource::ListPools, Vec<FoundPool>> {
+        Call::read(self, resource::ListPools(Default::default()))
+            .decode(|response| each(response.pools, "pools", found_pool))
+            .in_pages()
     }
 
     /// Requests resources from a pool and returns the allocation's id. The allocation stays pending
     /// until it is granted; watch or list its record to find out when.
-    pub fn request_allocation(&self, asked: RequestAllocation) -> Call<AllocationRequest> {
-        Call::new(self, AllocationRequest(Arc::new(asked)))
+    pub fn request_allocation(
+        &self,
+        asked: RequestAllocation,
+    ) -> Call<resource::Request, AllocationId> {
+        let RequestAllocation { pool, tenant, amount, priority, holder, epoch } = &asked;
+        let request = v1::RequestAllocationRequest {
+            pool: pool.to_string(),
+            tenant: tenant.to_string(),
+            amount: Some(amount.into()),
+            priority: *priority,
+            holder: Some(holder.into()),
+            epoch: epoch.map(Into::into),
+            context: None,
+        };
+        Call::write(self, resource::Request(request))
+            .decode(|response| allocation_id(&response.allocation, "allocation"))
     }
 
     /// Releases an allocation, or withdraws a pending one if `epoch` is `None`. Fails with reason
@@ -81,8 +99,13 @@ impl Client {
         &self,
         id: &AllocationId,
         epoch: Option<Epoch>,
-    ) -> Call<ReleaseAllocation> {
-        Call::new(self, ReleaseAllocation { id: id.clone(), epoch })
+    ) -> Call<resource::Release> {
+        let request = v1::ReleaseAllocationRequest {
+            allocation: id.to_string(),
+            epoch: epoch.map(Into::into),
+            context: None,
+        };
+        Call::write(self, resource::Release(request))
     }
 
     /// Lists one page of the allocations of one pool, or of all pools, in key order. The page
@@ -91,64 +114,15 @@ impl Client {
         &self,
         pool: Option<&Name>,
         after: Option<&AllocationId>,
-    ) -> Call<ListAllocations> {
-        Call::new(self, ListAllocations { pool: pool.cloned(), after: after.cloned() })
+    ) -> Call<resource::ListAllocations, AllocationPage> {
+        let request = v1::ListAllocationsRequest {
+            pool: text_or_empty(pool),
+            after: text_or_empty(after),
+            ..Default::default()
+        };
+        Call::read(self, resource::ListAllocations(request)).decode(allocation_page)
     }
 }
-
-/// Creates or replaces a pool.
-#[derive(Debug, Clone)]
-pub struct PutPool {
-    name: Name,
-    pool: Arc<Pool>,
-}
-
-impl Write for PutPool {}
-
-impl Operation for PutPool {
-    type Output = ();
-    rpc!(
-        Write,
-        resource_service_client::ResourceServiceClient.put_pool(PutPoolRequest)
-            -> PutPoolResponse
-    );
-
-    fn request(&self, carried: Carried) -> v1::PutPoolRequest {
-        let (name, pool) = (self.name.to_string(), Some(self.pool.as_ref().into()));
-        v1::PutPoolRequest { name, pool, context: carried.context }
-    }
-
-    fn read(&self, _answer: v1::PutPoolResponse) -> Result<(), ConvertError> {
-        Ok(())
-    }
-}
-
-/// Deletes a pool.
-#[derive(Debug, Clone)]
-pub struct DeletePool(Name);
-
-impl Write for DeletePool {}
-
-impl Operation for DeletePool {
-    type Output = ();
-    rpc!(
-        Write,
-        resource_service_client::ResourceServiceClient.delete_pool(DeletePoolRequest)
-            -> DeletePoolResponse
-    );
-
-    fn request(&self, carried: Carried) -> v1::DeletePoolRequest {
-        v1::DeletePoolRequest { name: self.0.to_string(), context: carried.context }
-    }
-
-    fn read(&self, _answer: v1::DeletePoolResponse) -> Result<(), ConvertError> {
-        Ok(())
-    }
-}
-
-/// Lists pools.
-#[derive(Debug, Clone)]
-pub struct ListPools;
 
 /// A stored pool with its usage.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -178,35 +152,9 @@ pub struct FoundTenant {
     pub allocations: u64,
 }
 
-impl Read for ListPools {}
-
-impl Operation for ListPools {
-    type Output = Vec<FoundPool>;
-    rpc!(
-        Read,
-        in pages,
-        resource_service_client::ResourceServiceClient.list_pools(ListPoolsRequest)
-            -> ListPoolsResponse
-    );
-
-    fn request(&self, carried: Carried) -> v1::ListPoolsRequest {
-        v1::ListPoolsRequest { name: String::new(), read: Some(carried.read.into()) }
-    }
-
-    fn read(&self, answer: v1::ListPoolsResponse) -> Result<Vec<FoundPool>, ConvertError> {
-        let read = |(at, summary): (usize, v1::PoolSummary)| {
-            found_pool(summary).map_err(|error| error.within(&format!("pools[{at}]")))
-        };
-        answer.pools.into_iter().enumerate().map(read).collect()
-    }
-}
-
 fn found_pool(summary: v1::PoolSummary) -> Result<FoundPool, ConvertError> {
     let v1::PoolSummary { pool, granted, grants, waiting, tenants } = summary;
-    let record = pool.ok_or_else(|| ConvertError::new("pool", "required"))?;
-    let (key, record) = keyed_record(record).map_err(|error| error.within("pool"))?;
-    let (pool_name, pool) = pool_of(&key, &record)
-        .ok_or_else(|| ConvertError::new("pool", "unexpected record kind"))?;
+    let (pool_name, pool) = typed::decode::<Pool>(required(pool, "pool")?).within("pool")?;
     let tenant = |(text, tenant): (String, v1::TenantUse)| {
         Ok(FoundTenant {
             name: name(&text, "tenants")?,
@@ -217,75 +165,6 @@ fn found_pool(summary: v1::PoolSummary) -> Result<FoundPool, ConvertError> {
     let tenants = tenants.into_iter().map(tenant).collect::<Result<_, ConvertError>>()?;
     let granted = resources(granted, "granted")?;
     Ok(FoundPool { name: pool_name, pool, granted, grants, waiting, tenants })
-}
-
-/// Requests an allocation.
-#[derive(Debug, Clone)]
-pub struct AllocationRequest(Arc<RequestAllocation>);
-
-impl Write for AllocationRequest {}
-
-impl Operation for AllocationRequest {
-    type Output = AllocationId;
-    rpc!(
-        Write,
-        resource_service_client::ResourceServiceClient.request(RequestAllocationRequest)
-            -> RequestAllocationResponse
-    );
-
-    fn request(&self, carried: Carried) -> v1::RequestAllocationRequest {
-        let RequestAllocation { pool, tenant, amount, priority, holder, epoch } = self.0.as_ref();
-        v1::RequestAllocationRequest {
-            pool: pool.to_string(),
-            tenant: tenant.to_string(),
-            amount: Some(amount.into()),
-            priority: *priority,
-            holder: Some(holder.into()),
-            epoch: epoch.map(Into::into),
-            context: carried.context,
-        }
-    }
-
-    fn read(&self, answer: v1::RequestAllocationResponse) -> Result<AllocationId, ConvertError> {
-        allocation_id(&answer.allocation, "allocation")
-    }
-}
-
-/// Releases an allocation.
-#[derive(Debug, Clone)]
-pub struct ReleaseAllocation {
-    id: AllocationId,
-    epoch: Option<Epoch>,
-}
-
-impl Write for ReleaseAllocation {}
-
-impl Operation for ReleaseAllocation {
-    type Output = ();
-    rpc!(
-        Write,
-        resource_service_client::ResourceServiceClient.release(ReleaseAllocationRequest)
-            -> ReleaseAllocationResponse
-    );
-
-    fn request(&self, carried: Carried) -> v1::ReleaseAllocationRequest {
-        v1::ReleaseAllocationRequest {
-            allocation: self.id.to_string(),
-            epoch: self.epoch.map(Into::into),
-            context: carried.context,
-        }
-    }
-
-    fn read(&self, _answer: v1::ReleaseAllocationResponse) -> Result<(), ConvertError> {
-        Ok(())
-    }
-}
-
-/// Lists allocations.
-#[derive(Debug, Clone)]
-pub struct ListAllocations {
-    pool: Option<Name>,
-    after: Option<AllocationId>,
 }
 
 /// One page of allocations.
@@ -317,58 +196,32 @@ impl FoundAllocation {
     }
 }
 
-impl Read for ListAllocations {}
-
-impl Operation for ListAllocations {
-    type Output = AllocationPage;
-    rpc!(
-        Read,
-        resource_service_client::ResourceServiceClient.list_allocations(ListAllocationsRequest)
-            -> ListAllocationsResponse
-    );
-
-    fn request(&self, carried: Carried) -> v1::ListAllocationsRequest {
-        v1::ListAllocationsRequest {
-            pool: self.pool.as_ref().map(ToString::to_string).unwrap_or_default(),
-            after: self.after.as_ref().map(ToString::to_string).unwrap_or_default(),
-            limit: 0,
-            read: Some(carried.read.into()),
-        }
-    }
-
-    fn read(&self, answer: v1::ListAllocationsResponse) -> Result<AllocationPage, ConvertError> {
-        let found = |(key, record): KeyedRecord| {
-            allocation_of(&key, &record)
-                .ok_or_else(|| ConvertError::new("allocations", "unexpected record kind"))
-        };
-        let records = keyed_records(answer.allocations, "allocations")?;
-        let allocations = records.into_iter().map(found).collect::<Result<_, _>>()?;
-        Ok(AllocationPage { allocations, more: answer.more })
-    }
-}
-
-impl Continued for ListAllocations {
+impl Continued<resource::ListAllocations> for AllocationPage {
     type Item = FoundAllocation;
 
-    fn items(page: AllocationPage) -> (Vec<Self::Item>, bool) {
-        (page.allocations, page.more)
+    fn items(self) -> (Vec<Self::Item>, bool) {
+        (self.allocations, self.more)
     }
 
-    fn continue_after(&mut self, last: &Self::Item) {
-        self.after = Some(last.id.clone());
+    fn continue_after(list: &mut resource::ListAllocations, last: &Self::Item) {
+        list.0.after = last.id.to_string();
     }
 
-    fn range(&self) -> KeyRange {
-        self.pool.as_ref().map_or(KeyRange::all(Kind::Allocation), KeyRange::of_pool)
+    fn range(list: &resource::ListAllocations) -> KeyRange {
+        Name::new(&list.0.pool)
+            .map_or(KeyRange::all(Kind::Allocation), |pool| KeyRange::of_pool(&pool))
     }
 
-    fn item(&self, (key, record): KeyedRecord) -> Option<Self::Item> {
-        let is_later = self.after.as_ref().is_none_or(|after| key > Key::allocation(after));
-        allocation_of(&key, &record).filter(|_| is_later)
+    fn item(list: &resource::ListAllocations, (key, record): KeyedRecord) -> Option<Self::Item> {
+        if allocation_id(&list.0.after, "after").is_ok_and(|after| key <= Key::allocation(&after)) {
+            return None;
+        }
+        let (id, allocation) = typed::of::<Allocation>(&key, &record)?;
+        Some(FoundAllocation { id, allocation })
     }
 }
 
-impl Call<ListAllocations> {
+impl Call<resource::ListAllocations, AllocationPage> {
     /// Reads this page and all later ones at one revision, like `all` of [`Client::range`].
     ///
     /// # Errors
@@ -378,33 +231,11 @@ impl Call<ListAllocations> {
     }
 }
 
-/// Extracts the pool from a record returned by a range read or a watch. Returns `None` for other
-/// record kinds.
-#[must_use]
-pub fn pool_of(key: &Key, record: &Versioned<Record>) -> Option<(Name, Versioned<Arc<Pool>>)> {
-    let name = key.id::<Pool>()?;
-    let Versioned { created, modified, version, value } = record;
-    match value {
-        Record::Pool(pool) if key.kind == Kind::Pool => {
-            let (created, modified, version) = (*created, *modified, *version);
-            Some((name, Versioned { created, modified, version, value: pool.clone() }))
-        }
-        _ => None,
-    }
-}
-
-/// Extracts the allocation from a record returned by a range read or a watch. Returns `None` for
-/// other record kinds.
-#[must_use]
-pub fn allocation_of(key: &Key, record: &Versioned<Record>) -> Option<FoundAllocation> {
-    let id = key.as_allocation()?;
-    let Versioned { created, modified, version, value } = record;
-    match value {
-        Record::Allocation(allocation) => {
-            let (created, modified, version) = (*created, *modified, *version);
-            let allocation = Versioned { created, modified, version, value: allocation.clone() };
-            Some(FoundAllocation { id, allocation })
-        }
-        _ => None,
-    }
+fn allocation_page(response: v1::ListAllocationsResponse) -> Result<AllocationPage, ConvertError> {
+    let found = |record| {
+        let (id, allocation) = typed::decode::<Allocation>(record)?;
+        Ok(FoundAllocation { id, allocation })
+    };
+    let allocations = each(response.allocations, "allocations", found)?;
+    Ok(AllocationPage { allocations, more: response.more })
 }

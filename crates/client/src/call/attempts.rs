@@ -25,7 +25,7 @@ use quorate_proto::{
 };
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::{Carried, Options, Safety, exchange::Exchange, leader, probe::Probe};
+use super::{Carried, Handling, Options, Safety, exchange::Exchange, leader, probe::Probe};
 use crate::{
     call::{
         connection::Connection,
@@ -100,7 +100,8 @@ impl<'a> Attempts<'a> {
                 Error::invalid("via", format!("{endpoint} is not one of the client's endpoints"))
             })?),
         };
-        let effect = match exchange.safety() {
+        let Handling { safety, is_long, .. } = exchange.handling();
+        let effect = match safety {
             Safety::Read | Safety::Probe => Effect::None,
             Safety::Write | Safety::Control | Safety::Repeatable => Effect::Write,
         };
@@ -110,8 +111,8 @@ impl<'a> Attempts<'a> {
         Ok(Self {
             client,
             options,
-            safety: if options.is_idempotent { Safety::Repeatable } else { exchange.safety() },
-            is_long: exchange.is_long(),
+            safety: if options.is_idempotent { Safety::Repeatable } else { safety },
+            is_long,
             effect,
             started,
             deadline: started + timeout,

@@ -9,7 +9,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use futures::{FutureExt as _, future::BoxFuture, stream::BoxStream};
+use futures::{FutureExt as _, stream::BoxStream};
 use quorate_core::{Key, KeyRange, KeyedRecord, Kind, Revision, State};
 use quorate_proto::{
     convert::{Consistency, Header},
@@ -18,8 +18,8 @@ use quorate_proto::{
 use tokio::{runtime::Handle, task::coop::consume_budget};
 use tonic::Status;
 
-use super::{Call, Operation, Response};
-use crate::{Client, Error, FoundRecord};
+use super::{Call, Operation, Response, Running};
+use crate::{Client, FoundRecord};
 
 /// The most records that a direct read visits, so that it occupies the caller's thread only briefly.
 const RECORDS_MAX: usize = 256;
@@ -49,10 +49,10 @@ pub trait Direct: Send + Sync + std::fmt::Debug {
     fn request_bytes_max(&self) -> usize;
 }
 
-/// A read that can be served directly.
-pub(crate) trait DirectRead: Operation {
+/// The result of an operation `O` that can be served directly.
+pub(crate) trait DirectRead<O>: Sized + Send + 'static {
     /// Returns `None` if the read needs an ordinary call.
-    fn read_state(&self, state: &State) -> Option<Self::Output>;
+    fn read_state(operation: &O, state: &State) -> Option<Self>;
 }
 
 /// Reads an entry from the coordinator in this process, even if `client` has seen a later revision.
@@ -87,9 +87,7 @@ pub(crate) fn entries(state: &State, range: &KeyRange, limit: u32) -> Option<Vec
     is_small.then(|| state.range(range).map(|(key, it)| (key.clone(), it.clone())).collect())
 }
 
-pub(crate) fn run<O: DirectRead>(
-    call: Call<O>,
-) -> BoxFuture<'static, Result<Response<O::Output>, Error>> {
+pub(crate) fn run<O: Operation, T: DirectRead<O>>(call: Call<O, T>) -> Running<T> {
     if call.client.link().embedding.direct.is_none() {
         return call.run();
     }
@@ -102,7 +100,9 @@ pub(crate) fn run<O: DirectRead>(
     .boxed()
 }
 
-pub(crate) async fn try_read<O: DirectRead>(call: &Call<O>) -> Option<Response<O::Output>> {
+pub(crate) async fn try_read<O: Operation, T: DirectRead<O>>(
+    call: &Call<O, T>,
+) -> Option<Response<T>> {
     let wanted = match (call.options.consistency, &call.options.via) {
         (Consistency::Linearizable, _) | (_, Some(_)) => return None,
         (Consistency::AtLeast(revision), None) => revision,
@@ -111,7 +111,7 @@ pub(crate) async fn try_read<O: DirectRead>(call: &Call<O>) -> Option<Response<O
     // Otherwise a loop of reads would starve the other tasks of its thread, and its own timeout.
     consume_budget().await;
     let floor = wanted.max(call.client.seen_revision());
-    read(&call.client, floor, |state| call.operation.read_state(state))
+    read(&call.client, floor, |state| T::read_state(&call.operation, state))
 }
 
 fn read<T>(

@@ -1,19 +1,25 @@
-//! Hides an operation's types from the retry loop, which is thus compiled once.
+//! Sends one attempt of a call, and hides the call's types from the retry loop, which is thus compiled once.
 
 use futures::future::BoxFuture;
-use quorate_proto::{ConvertError, internal::InHeader as _, level, v1};
-use tonic::Status;
+use prost::Message;
+use quorate_proto::{
+    ConvertError,
+    internal::InHeader as _,
+    level,
+    rpc::{self, Carried, Opened, Rpc},
+    v1,
+};
+use tonic::{Request, Status};
 
-use super::{Carried, Operation, Safety};
-use crate::call::sent_mark::MarkingChannel;
+use super::{
+    operation::{Decoder, ExtraHeader, Handling, Operation, ResponseOf},
+    pipeline::Pipelined,
+    sent_mark::MarkingChannel,
+};
 
 /// An operation, and room for its response.
 pub(super) trait Exchange: Send {
-    /// See [`Operation::SAFETY`].
-    fn safety(&self) -> Safety;
-
-    /// See [`Operation::IS_LONG`].
-    fn is_long(&self) -> bool;
+    fn handling(&self) -> Handling;
 
     /// Makes one attempt. Keeps the response, and returns its header.
     fn send(&mut self, carried: Carried, channel: MarkingChannel, bytes_max: usize) -> Sending<'_>;
@@ -24,46 +30,95 @@ pub(super) trait Exchange: Send {
 
 pub(super) type Sending<'a> = BoxFuture<'a, Result<Option<v1::ResponseHeader>, Status>>;
 
-/// The [`Exchange`] of an operation of type `O`.
-pub(super) struct TypedExchange<O: Operation> {
+/// One way to send a request: [`unary`], [`pipelined`] or [`streaming`].
+pub(super) type Sender<R> = for<'a> fn(Attempt<'a, R>) -> Sending<'a>;
+
+/// A request that is ready to be sent.
+pub(super) struct Attempt<'a, R: Rpc> {
+    channel: MarkingChannel,
+    /// The maximum size of a response message.
+    bytes_max: usize,
+    request: Request<R::Request>,
+    response: &'a mut Option<R::Response>,
+}
+
+/// The [`Exchange`] of a `Call<O, T>`.
+pub(super) struct TypedExchange<O: Operation, T> {
     operation: O,
-    response: Option<O::Answer>,
-    pub(super) output: Option<O::Output>,
+    handling: Handling,
+    sender: Sender<O::Rpc>,
+    decoder: Decoder<O, T>,
+    response: Option<ResponseOf<O>>,
+    pub(super) output: Option<T>,
 }
 
-impl<O: Operation> TypedExchange<O> {
-    pub(super) fn new(operation: O) -> Self {
-        Self { operation, response: None, output: None }
+impl<O: Operation, T> TypedExchange<O, T> {
+    pub(super) fn new(
+        operation: O,
+        handling: Handling,
+        sender: Sender<O::Rpc>,
+        decoder: Decoder<O, T>,
+    ) -> Self {
+        Self { operation, handling, sender, decoder, response: None, output: None }
     }
 }
 
-impl<O: Operation> Exchange for TypedExchange<O> {
-    fn safety(&self) -> Safety {
-        O::SAFETY
-    }
-
-    fn is_long(&self) -> bool {
-        O::IS_LONG
+impl<O: Operation, T: Send> Exchange for TypedExchange<O, T> {
+    fn handling(&self) -> Handling {
+        self.handling
     }
 
     fn send(&mut self, carried: Carried, channel: MarkingChannel, bytes_max: usize) -> Sending<'_> {
-        Box::pin(async move {
-            let context = carried.context.as_ref().filter(|_| O::HAS_CONTEXT_HEADER).cloned();
-            let mut request = tonic::Request::new(self.operation.request(carried));
-            if let Some(context) = context {
-                context.insert_into(request.metadata_mut());
+        let mut request = Request::new(());
+        match (self.handling.header, &carried.context) {
+            (Some(ExtraHeader::Context), Some(context)) => {
+                context.insert_into(request.metadata_mut())
             }
-            if O::HAS_LEVEL_HEADER {
-                level::tell(request.metadata_mut());
-            }
-            let response = O::send(channel, bytes_max, request).await?.into_inner();
-            Ok(O::header(self.response.insert(response)))
-        })
+            (Some(ExtraHeader::Level), _) => level::tell(request.metadata_mut()),
+            _ => {}
+        }
+        let request = request.map(|()| self.operation.message(carried));
+        (self.sender)(Attempt { channel, bytes_max, request, response: &mut self.response })
     }
 
     fn read(&mut self) -> Result<(), ConvertError> {
         let response = self.response.take().expect("only a successful attempt is read");
-        self.output = Some(self.operation.read(response)?);
+        self.output = Some(self.decoder.decode(&self.operation, response)?);
         Ok(())
     }
+}
+
+pub(super) fn unary<R: Rpc<Response: Message + Default>>(attempt: Attempt<'_, R>) -> Sending<'_> {
+    Box::pin(async move {
+        let client = attempt.channel.into_grpc(attempt.bytes_max);
+        let response = rpc::send::<R, _>(client, attempt.request).await?;
+        Ok(R::header(attempt.response.insert(response)))
+    })
+}
+
+/// Sends the request on the pipelining stream if that takes it, and otherwise as a unary RPC.
+pub(super) fn pipelined<R>(attempt: Attempt<'_, R>) -> Sending<'_>
+where
+    R: Rpc<Response: Message + Default>,
+    R::Request: Pipelined<Answer = R::Response>,
+{
+    Box::pin(async move {
+        let Attempt { channel, bytes_max, request, response } = attempt;
+        match channel.pipelined(request).await {
+            Ok(result) => Ok(R::header(response.insert(result?.into_inner()))),
+            Err(request) => unary::<R>(Attempt { channel, bytes_max, request, response }).await,
+        }
+    })
+}
+
+pub(super) fn streaming<R, M>(attempt: Attempt<'_, R>) -> Sending<'_>
+where
+    R: Rpc<Response = Opened<M>>,
+    M: Message + Default + 'static,
+{
+    Box::pin(async move {
+        let client = attempt.channel.into_grpc(attempt.bytes_max);
+        let opened = rpc::open::<R, M, _>(client, attempt.request).await?;
+        Ok(R::header(attempt.response.insert(opened)))
+    })
 }

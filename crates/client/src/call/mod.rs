@@ -1,5 +1,17 @@
 //! A single call: endpoint selection, timeouts and retries.
 //!
+//! One generic [`Call`] makes every RPC. A method of the client builds the request, chooses how the call may be retried, and
+//! decodes the response. The build derives everything else from the `.proto` files ([`rpc`]):
+//!
+//! ```text
+//! pub fn retry_connection(&self, id: &ConnectionId) -> Call<connection::Retry, bool> {
+//!     let request = v1::RetryConnectionRequest { connection: id.to_string(), context: None };
+//!     Call::write(self, connection::Retry(request)).decode(|response| Ok(response.changed))
+//! }
+//! ```
+//!
+//! Each attempt fills in the request's `context` or `read`:
+//!
 //! ```text
 //!            +--------------------- another endpoint, or a pause ---------------------+
 //!            v                                                                        |
@@ -29,6 +41,7 @@ pub(crate) mod in_flight;
 mod leader;
 pub(crate) mod log_limit;
 mod not_a_future;
+mod operation;
 pub(crate) mod pages;
 mod pipeline;
 pub(crate) mod probe;
@@ -36,29 +49,27 @@ pub(crate) mod sent_mark;
 mod snapshot_read;
 pub(crate) mod watermark;
 
-use std::{
-    future::{Future, IntoFuture},
-    sync::Arc,
-    time::Duration,
-};
+use std::{fmt, future::IntoFuture, sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
+use prost::Message;
 use quorate_core::Revision;
+pub use quorate_proto::rpc::{self, Audited, Carried, Read, Rpc};
 use quorate_proto::{
     ConvertError,
     convert::{Consistency, Header},
-    v1,
+    rpc::Opened,
 };
 use tokio::time::Instant;
-use tonic::Status;
 
-use crate::{
-    call::{exchange::TypedExchange, sent_mark::MarkingChannel},
-    client::Client,
-    config::Endpoint,
-    error::Error,
-    sessions::session::Opening,
+pub use self::operation::Operation;
+pub(crate) use self::operation::{ExtraHeader, RequestOf, ResponseOf, Safety};
+use self::{
+    exchange::{Sender, TypedExchange},
+    operation::{Decoder, Handling},
+    pipeline::Pipelined,
 };
+use crate::{client::Client, config::Endpoint, error::Error, sessions::session::Opening};
 
 /// A call's result, with its response header.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -83,150 +94,12 @@ impl<T> Response<T> {
     }
 }
 
-/// Whether an operation may be retried, and which checks apply to its response.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Safety {
-    /// Read-only. The response must meet the requested consistency.
-    Read,
-    /// Read-only query of a coordinator's own status.
-    Probe,
-    /// A write. Applied at most once if it has a sequence number.
-    Write,
-    /// A change without a sequence number. Retried only if it was certainly not applied.
-    Control,
-    /// An idempotent change without a sequence number. Safe to retry.
-    Repeatable,
-}
-
-/// Request metadata that is sent along with an operation's arguments.
-#[derive(Debug, Clone, Default)]
-pub struct Carried {
-    /// The consistency level of a read.
-    pub read: Consistency,
-    /// The deduplication and audit data of a write.
-    pub context: Option<v1::WriteContext>,
-}
-
-/// An RPC: how to build and send its request, and how to decode its response.
-///
-/// Implemented by this library's operations; there is no need to implement it elsewhere.
-pub trait Operation: Clone + Send + Sync + 'static {
-    /// The retry policy.
-    const SAFETY: Safety;
-    /// Whether the operation is long-running, like planning. If so, one attempt may use the call's
-    /// whole timeout.
-    const IS_LONG: bool = false;
-    /// Whether the label and reason travel in a header, because the request has no field for them.
-    #[doc(hidden)]
-    const HAS_CONTEXT_HEADER: bool = false;
-    /// Whether the request advertises the library's feature level, because the response depends on it.
-    #[doc(hidden)]
-    const HAS_LEVEL_HEADER: bool = false;
-    /// The request message.
-    type Request: Send + 'static;
-    /// The response message.
-    type Answer: Send + 'static;
-    /// The decoded result.
-    type Output: Send + 'static;
-
-    /// Builds the request.
-    fn request(&self, carried: Carried) -> Self::Request;
-
-    /// Sends the request.
-    fn send(
-        channel: MarkingChannel,
-        message_bytes_max: usize,
-        request: tonic::Request<Self::Request>,
-    ) -> impl Future<Output = Result<tonic::Response<Self::Answer>, Status>> + Send;
-
-    /// Returns the response header.
-    fn header(answer: &Self::Answer) -> Option<v1::ResponseHeader>;
-
-    /// Decodes the response.
-    ///
-    /// # Errors
-    /// Returns [`ConvertError`] if the response is malformed.
-    fn read(&self, answer: Self::Answer) -> Result<Self::Output, ConvertError>;
-
-    /// Runs a call. Lists override this to read in pages.
-    #[doc(hidden)]
-    fn run_call(call: Call<Self>) -> BoxFuture<'static, Result<Response<Self::Output>, Error>> {
-        call.run()
-    }
-}
-
-/// A read-only operation.
-pub trait Read: Operation {}
-
-/// An operation that changes the stored state.
-pub trait Write: Operation {}
-
-/// An operation whose caller and reason are recorded for auditing.
-pub trait Audited: Operation {}
-
-impl<O: Write> Audited for O {}
-
-/// Implements the parts of [`Operation`] that identify the RPC. `with others` allows the request on
-/// the pipelining stream. `in pages` reads a list through [`pages`]. `direct` tries
-/// [`direct`] first.
-macro_rules! rpc {
-    (Read, direct, $($rest:tt)+) => {
-        crate::call::rpc!(Read, $($rest)+);
-
-        fn run_call(
-            call: crate::Call<Self>,
-        ) -> futures::future::BoxFuture<'static, Result<crate::Response<Self::Output>, crate::Error>> {
-            crate::call::direct::run(call)
-        }
-    };
-    (Read, in pages, $($procedure:tt)+) => {
-        crate::call::rpc!(@procedure Read, [], $($procedure)+);
-
-        fn run_call(
-            call: crate::Call<Self>,
-        ) -> futures::future::BoxFuture<'static, Result<crate::Response<Self::Output>, crate::Error>> {
-            Box::pin(crate::call::pages::whole(call))
-        }
-    };
-    ($safety:ident, with others, $($procedure:tt)+) => {
-        crate::call::rpc!(@procedure $safety, [pipelined], $($procedure)+);
-    };
-    (@procedure $safety:ident, [$($first:ident)?],
-        $module:ident::$client:ident.$method:ident($request:ident) -> $answer:ident) => {
-        const SAFETY: crate::call::Safety = crate::call::Safety::$safety;
-        type Request = quorate_proto::v1::$request;
-        type Answer = quorate_proto::v1::$answer;
-
-        async fn send(
-            channel: crate::call::sent_mark::MarkingChannel,
-            message_bytes_max: usize,
-            request: tonic::Request<Self::Request>,
-        ) -> Result<tonic::Response<Self::Answer>, tonic::Status> {
-            $(let request = match channel.$first(request).await {
-                Ok(answer) => return answer,
-                Err(request) => request,
-            };)?
-            Box::pin(async move {
-                quorate_proto::v1::$module::$client::new(channel)
-                    .max_decoding_message_size(message_bytes_max)
-                    .$method(request)
-                    .await
-            })
-            .await
-        }
-
-        fn header(answer: &Self::Answer) -> Option<quorate_proto::v1::ResponseHeader> {
-            answer.header
-        }
-    };
-    ($safety:ident, $($procedure:tt)+) => {
-        crate::call::rpc!(@procedure $safety, [], $($procedure)+);
-    };
-}
-pub(crate) use rpc;
+/// A call that is in progress.
+pub(crate) type Running<T> = BoxFuture<'static, Result<Response<T>, Error>>;
 
 /// A call that has not been sent yet. Set its options, then await it.
+///
+/// `O` is the operation, and `T` is the value in its [`Response`].
 ///
 /// Where a future is needed, add `into_future()`. The future borrows nothing.
 ///
@@ -244,11 +117,15 @@ pub(crate) use rpc;
 /// tokio::spawn(client.put("color", "blue"));
 /// # }
 /// ```
-#[derive(Debug, Clone)]
 #[must_use = "a call does nothing unless it is awaited"]
-pub struct Call<O> {
+pub struct Call<O: Operation, T = ()> {
     pub(crate) client: Client,
     pub(crate) operation: O,
+    handling: Handling,
+    sender: Sender<O::Rpc>,
+    decoder: Decoder<O, T>,
+    /// Replaces [`Call::run`] when the call is awaited.
+    runner: Option<fn(Self) -> Running<T>>,
     options: Options,
 }
 
@@ -266,15 +143,115 @@ struct Options {
     is_idempotent: bool,
 }
 
+/// The constructors of unary calls. Each is named after its [`Safety`].
+impl<O: Operation> Call<O>
+where
+    ResponseOf<O>: Message + Default,
+{
+    pub(crate) fn read(client: &Client, operation: O) -> Self {
+        Self::unary(client, Safety::Read, operation)
+    }
+
+    pub(crate) fn probe(client: &Client, operation: O) -> Self {
+        Self::unary(client, Safety::Probe, operation)
+    }
+
+    pub(crate) fn write(client: &Client, operation: O) -> Self {
+        Self::unary(client, Safety::Write, operation)
+    }
+
+    pub(crate) fn control(client: &Client, operation: O) -> Self {
+        Self::unary(client, Safety::Control, operation)
+    }
+
+    pub(crate) fn repeatable(client: &Client, operation: O) -> Self {
+        Self::unary(client, Safety::Repeatable, operation)
+    }
+
+    pub(crate) fn unary(client: &Client, safety: Safety, operation: O) -> Self {
+        Self::with_sender(client, safety, operation, exchange::unary::<O::Rpc>)
+    }
+
+    /// Allows the request on the [`pipeline`] stream.
+    pub(crate) fn pipelined(self) -> Self
+    where
+        RequestOf<O>: Pipelined<Answer = ResponseOf<O>>,
+    {
+        Self { sender: exchange::pipelined::<O::Rpc>, ..self }
+    }
+}
+
 impl<O: Operation> Call<O> {
-    pub(crate) fn new(client: &Client, operation: O) -> Self {
-        Self { client: client.for_call(), operation, options: Options::default() }
+    /// Creates a call whose response is a stream. It ends with the first message, and its timeout applies only to that.
+    pub(crate) fn streaming<M>(client: &Client, safety: Safety, operation: O) -> Self
+    where
+        O::Rpc: Rpc<Response = Opened<M>>,
+        M: Message + Default + 'static,
+    {
+        Self::with_sender(client, safety, operation, exchange::streaming::<O::Rpc, M>)
+    }
+
+    /// Sets how the response becomes the result. Without this, the result is `()`.
+    pub(crate) fn decode<T>(
+        self,
+        decode: fn(ResponseOf<O>) -> Result<T, ConvertError>,
+    ) -> Call<O, T> {
+        self.with_decoder(Decoder::Response(decode))
+    }
+
+    /// Like [`Self::decode`], for a result that also depends on the request.
+    pub(crate) fn decode_with<T>(
+        self,
+        decode: fn(&O, ResponseOf<O>) -> Result<T, ConvertError>,
+    ) -> Call<O, T> {
+        self.with_decoder(Decoder::WithOperation(decode))
+    }
+
+    fn with_sender(client: &Client, safety: Safety, operation: O, sender: Sender<O::Rpc>) -> Self {
+        Self {
+            client: client.for_call(),
+            operation,
+            handling: Handling { safety, is_long: false, header: None },
+            sender,
+            decoder: Decoder::Response(|_| Ok(())),
+            runner: None,
+            options: Options::default(),
+        }
+    }
+
+    fn with_decoder<T>(self, decoder: Decoder<O, T>) -> Call<O, T> {
+        let Self { client, operation, handling, sender, runner, options, .. } = self;
+        debug_assert!(
+            runner.is_none(),
+            "a runner is set after the decoder, whose result it returns"
+        );
+        Call { client, operation, handling, sender, decoder, runner: None, options }
+    }
+}
+
+impl<O: Operation, T: Send + 'static> Call<O, T> {
+    /// Marks the call as long-running, like planning. One attempt may then use its whole timeout.
+    pub(crate) fn long(mut self) -> Self {
+        self.handling.is_long = true;
+        self
+    }
+
+    /// Adds a header to each attempt.
+    pub(crate) fn with_header(mut self, header: ExtraHeader) -> Self {
+        self.handling.header = Some(header);
+        self
+    }
+
+    /// Makes `runner` execute the call, which then can take other steps before or instead of [`Self::run`].
+    pub(crate) fn with_runner(mut self, runner: fn(Self) -> Running<T>) -> Self {
+        self.runner = Some(runner);
+        self
     }
 
     /// Sends the operation's own request, with retries.
-    pub(crate) fn run(self) -> BoxFuture<'static, Result<Response<O::Output>, Error>> {
-        let Self { client, operation, options } = self;
-        let mut exchange = TypedExchange::new(operation);
+    pub(crate) fn run(self) -> Running<T> {
+        let Self { client, operation, handling, sender, decoder, options, .. } = self;
+        let mut exchange = TypedExchange::new(operation, handling, sender, decoder);
         Box::pin(async move {
             let header = attempts::run(&client, &options, &mut exchange).await?;
             let value = exchange.output.take().expect("a successful call has read its response");
@@ -294,7 +271,7 @@ impl<O: Operation> Call<O> {
     }
 
     /// Copies this call's timeout, endpoint, consistency and reason to `step`.
-    pub(crate) fn step<S>(&self, step: Call<S>) -> Call<S> {
+    pub(crate) fn step<S: Operation, U>(&self, step: Call<S, U>) -> Call<S, U> {
         Call { options: self.options.clone(), ..step }
     }
 
@@ -323,7 +300,7 @@ impl<O: Operation> Call<O> {
     }
 }
 
-impl<O: Read> Call<O> {
+impl<O: Operation<Rpc: Read>, T> Call<O, T> {
     /// Reads the coordinator's local state, without a quorum round trip. Reads stay monotonic: the
     /// coordinator may have to wait until it reaches the highest revision that this client has
     /// seen.
@@ -343,7 +320,7 @@ impl<O: Read> Call<O> {
     }
 }
 
-impl<O: Audited> Call<O> {
+impl<O: Operation<Rpc: Audited>, T> Call<O, T> {
     /// Sets a human-readable audit reason of at most 1,024 bytes. It is stored with the revision
     /// and delivered to watchers.
     pub fn reason(mut self, reason: impl Into<Arc<str>>) -> Self {
@@ -352,11 +329,35 @@ impl<O: Audited> Call<O> {
     }
 }
 
-impl<O: Operation> IntoFuture for Call<O> {
-    type Output = Result<Response<O::Output>, Error>;
+impl<O: Operation, T: Send + 'static> IntoFuture for Call<O, T> {
+    type Output = Result<Response<T>, Error>;
     type IntoFuture = BoxFuture<'static, Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
-        O::run_call(self)
+        match self.runner {
+            Some(runner) => runner(self),
+            None => self.run(),
+        }
+    }
+}
+
+// Not derived, because that would require the result to be `Clone`.
+impl<O: Operation, T> Clone for Call<O, T> {
+    fn clone(&self) -> Self {
+        Self {
+            client: self.client.clone(),
+            operation: self.operation.clone(),
+            decoder: self.decoder.clone(),
+            options: self.options.clone(),
+            ..*self
+        }
+    }
+}
+
+impl<O: Operation, T> fmt::Debug for Call<O, T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut call = f.debug_struct("Call");
+        call.field("operation", &self.operation).field("options", &self.options);
+        call.finish_non_exhaustive()
     }
 }

@@ -8,7 +8,10 @@ use std::{
     task::{Context, Poll},
 };
 
-use crate::{allocations::leases::Acquire, call::Call};
+use crate::{
+    allocations::leases::Acquire,
+    call::{Call, Operation},
+};
 
 /// Invariant: nothing implements it.
 #[diagnostic::on_unimplemented(
@@ -19,7 +22,7 @@ use crate::{allocations::leases::Acquire, call::Call};
 pub trait AddIntoFutureToTheCall {}
 
 #[doc(hidden)]
-impl<O> Future for Call<O>
+impl<O: Operation, T> Future for Call<O, T>
 where
     Self: AddIntoFutureToTheCall,
 {

@@ -18,7 +18,7 @@ use std::{sync::Arc, time::Duration};
 
 use futures::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use quorate_platform::log;
-use quorate_proto::convert::Consistency;
+use quorate_proto::{convert::Consistency, rpc};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::{Carried, Operation as _};
@@ -30,7 +30,7 @@ use crate::{
     },
     client::Client,
     error::{Effect, Error},
-    keys::records::Count,
+    keys::records::Range,
 };
 
 /// What a probe asks for, and until when.
@@ -150,11 +150,12 @@ impl Probe<'_> {
 
     /// Sends one probe.
     pub(super) async fn send(self, connection: &Arc<Connection>) -> Result<(), Error> {
-        let message = Count::nothing().request(Carried { read: self.read, context: None });
+        let message = Range::nothing().message(Carried { read: self.read, context: None });
         let mut request = tonic::Request::new(message);
         request.set_timeout(self.deadline.saturating_duration_since(Instant::now()));
         let channel = MarkingChannel::new(connection.clone(), SentMark::default());
-        match Count::send(channel, self.client.config().message_bytes_max, request).await {
+        let client = channel.into_grpc(self.client.config().message_bytes_max);
+        match rpc::send::<rpc::store::Range, _>(client, request).await {
             Ok(_) => Ok(()),
             Err(status) => Err(Error::from_status(&status, Effect::None)),
         }

@@ -19,7 +19,7 @@ use http_body::{Frame, SizeHint};
 use quorate_core::ClusterId;
 use quorate_proto::internal::CLUSTER_HEADER;
 use tokio::time::Instant;
-use tonic::{Status, body::Body, codegen::Service};
+use tonic::{Status, body::Body, client::Grpc, codegen::Service};
 
 use crate::{
     call::{authorized::ResponseFuture, connection::Connection, pipeline::Pipelined},
@@ -43,7 +43,7 @@ impl SentMark {
 
 /// A channel that records whether its request was sent.
 #[derive(Debug, Clone)]
-pub struct MarkingChannel {
+pub(crate) struct MarkingChannel {
     connection: Arc<Connection>,
     mark: SentMark,
     /// The deadline of this call, if it may be pipelined.
@@ -72,6 +72,11 @@ impl MarkingChannel {
     /// Makes every other cluster refuse the call.
     pub(crate) fn meant_for(self, cluster: Option<ClusterId>) -> Self {
         Self { cluster, ..self }
+    }
+
+    /// Returns a gRPC client that accepts response messages of up to `bytes_max`.
+    pub(crate) fn into_grpc(self, bytes_max: usize) -> Grpc<Self> {
+        Grpc::new(self).max_decoding_message_size(bytes_max)
     }
 
     /// Sends a request on the pipelining stream.

@@ -14,7 +14,7 @@ use quorate_proto::{
 };
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::{Call, Response, pages::Continued};
+use super::{Call, Operation, Response, pages::Continued};
 use crate::{
     call::endpoint_pool::delay,
     error::{Effect, Error},
@@ -27,10 +27,10 @@ const STARTS_MAX: u32 = 8;
 
 /// Reads the first `items_max` items of a list at one revision. The call's timeout applies to each
 /// message.
-pub(super) async fn read<O: Continued>(
-    call: &Call<O>,
+pub(super) async fn read<O: Operation, T: Continued<O>>(
+    call: &Call<O, T>,
     items_max: usize,
-) -> Result<Response<Vec<O::Item>>, Error> {
+) -> Result<Response<Vec<T::Item>>, Error> {
     for round in 0..STARTS_MAX {
         match attempt(call, items_max).await {
             Ok(Some(response)) => return Ok(response),
@@ -45,11 +45,11 @@ pub(super) async fn read<O: Continued>(
 }
 
 /// Returns `None` if the snapshot was interrupted.
-async fn attempt<O: Continued>(
-    call: &Call<O>,
+async fn attempt<O: Operation, T: Continued<O>>(
+    call: &Call<O, T>,
     items_max: usize,
-) -> Result<Option<Response<Vec<O::Item>>>, Error> {
-    let (range, mut items) = (call.operation.range(), Vec::new());
+) -> Result<Option<Response<Vec<T::Item>>>, Error> {
+    let (range, mut items) = (T::range(&call.operation), Vec::new());
     let timeout = call.options.timeout.unwrap_or(call.client.config().timeout);
     let key_prefix = covering_prefix(&range);
     let options = WatchOptions {
@@ -65,7 +65,7 @@ async fn attempt<O: Continued>(
         let (revision, is_complete) = match next(&mut watch, timeout).await? {
             WatchEvent::Snapshot { revision, records } => {
                 let within = records.into_iter().filter(|(key, _)| range.contains(key));
-                items.extend(within.filter_map(|record| call.operation.item(record)));
+                items.extend(within.filter_map(|record| T::item(&call.operation, record)));
                 (revision, items.len() >= items_max)
             }
             WatchEvent::SnapshotEnd { revision } => (revision, true),

@@ -8,13 +8,13 @@
 
 use std::{sync::atomic::Ordering, time::Duration};
 
-use futures::future::BoxFuture;
 use quorate_core::{Level, internal::needs::WITH_NEEDS};
+use quorate_proto::{rpc::cluster, v1};
 use tokio::time::{Instant, sleep};
 
-use super::{GetStatus, MemberStatus};
+use super::{MemberStatus, StatusCall, member_status};
 use crate::{
-    call::{Call, Operation, Response},
+    call::{Call, Operation, Response, Running},
     error::{Effect, Error, ErrorKind},
 };
 
@@ -40,8 +40,8 @@ struct Requirement {
 }
 
 /// Asks whichever coordinator responds for its status, which has the cluster's feature level.
-pub fn any_status(client: &crate::Client) -> Call<GetStatus> {
-    Call::new(client, GetStatus)
+pub fn any_status(client: &crate::Client) -> StatusCall {
+    Call::probe(client, cluster::Status(v1::StatusRequest {})).decode(member_status)
 }
 
 /// Returns the feature level that the cluster had when this client last checked it. It may have risen since.
@@ -51,10 +51,10 @@ pub fn confirmed_level(client: &crate::Client) -> Level {
 }
 
 /// Runs a call. If it uses a `feature` that a coordinator of 0.6.0 would drop from the request, the cluster is checked first.
-pub(crate) fn run_with<O: Operation>(
+pub(crate) fn run_with<O: Operation, T: Send + 'static>(
     feature: Option<&'static str>,
-    call: Call<O>,
-) -> BoxFuture<'static, Result<Response<O::Output>, Error>> {
+    call: Call<O, T>,
+) -> Running<T> {
     let Some(feature) = feature else { return call.run() };
     let call = call.started_now();
     let status = call.step(any_status(&call.client));
@@ -66,7 +66,7 @@ pub(crate) fn run_with<O: Operation>(
 }
 
 /// Checks the cluster for what every write needs. See [`check_for`].
-pub(crate) async fn check(status: Call<GetStatus>) -> Result<Support, Error> {
+pub(crate) async fn check(status: StatusCall) -> Result<Support, Error> {
     check_for(
         status,
         Requirement { level: Level::SERVED_MIN, version: "0.6.0", user: "this client" },
@@ -79,7 +79,7 @@ pub(crate) async fn check(status: Call<GetStatus>) -> Result<Support, Error> {
 ///
 /// # Errors
 /// Fails if no coordinator responds, and with the reason `LEVEL_TOO_LOW` if the coordinators need an upgrade.
-async fn check_for(status: Call<GetStatus>, required: Requirement) -> Result<Support, Error> {
+async fn check_for(status: StatusCall, required: Requirement) -> Result<Support, Error> {
     let client = status.client.clone();
     if confirmed_level(&client) >= required.level {
         return Ok(Support::Confirmed);

@@ -9,13 +9,16 @@ pub mod vitals;
 use std::time::Duration;
 
 use quorate_core::{Level, LogIndex, MemberId, Revision, StateHash};
-use quorate_proto::{ConvertError, v1};
+use quorate_proto::{ConvertError, convert::required, rpc::cluster, v1};
 
 use crate::{
-    call::{Audited, Call, Carried, Operation, Read, rpc},
+    call::{Call, ExtraHeader},
     client::Client,
     config::Endpoint,
 };
+
+/// A call for a coordinator's own status.
+pub(crate) type StatusCall = Call<cluster::Status, MemberStatus>;
 
 impl Client {
     /// Returns the status of one coordinator. Works without a quorum.
@@ -30,19 +33,28 @@ impl Client {
     /// }
     /// # }
     /// ```
-    pub fn status(&self, endpoint: &Endpoint) -> Call<GetStatus> {
-        Call::new(self, GetStatus).via(endpoint)
+    pub fn status(&self, endpoint: &Endpoint) -> Call<cluster::Status, MemberStatus> {
+        level::any_status(self).via(endpoint)
     }
 
     /// Lists the cluster's members.
-    pub fn members(&self) -> Call<GetMembers> {
-        Call::new(self, GetMembers)
+    pub fn members(&self) -> Call<cluster::Members, Members> {
+        Call::read(self, cluster::Members(Default::default())).decode(|response| {
+            let members = response.members.into_iter().map(Member::read).collect();
+            Ok(Members { members, leader: member_id(response.leader_id) })
+        })
     }
 
     /// Transfers leadership to a voter (`None`: the most up-to-date one) and waits until it is the
-    /// leader.
-    pub fn transfer_leader(&self, target: Option<MemberId>) -> Call<TransferLeader> {
-        Call::new(self, TransferLeader { target })
+    /// leader. Returns the new leader.
+    pub fn transfer_leader(
+        &self,
+        target: Option<MemberId>,
+    ) -> Call<cluster::TransferLeader, MemberId> {
+        let request = v1::TransferLeaderRequest { target_id: target.map_or(0, MemberId::get) };
+        Call::control(self, cluster::TransferLeader(request))
+            .with_header(ExtraHeader::Context)
+            .decode(|response| required(member_id(response.leader_id), "leader_id"))
     }
 
     /// Registers a new member, which becomes a learner once it starts. If `id` is `None`, the
@@ -60,20 +72,35 @@ impl Client {
         id: Option<MemberId>,
         peer_address: impl Into<String>,
         client_address: impl Into<String>,
-    ) -> Call<AddMember> {
-        let (peer_address, client_address) = (peer_address.into(), client_address.into());
-        Call::new(self, AddMember { id, peer_address, client_address })
+    ) -> Call<cluster::AddMember, Member> {
+        let request = v1::AddMemberRequest {
+            id: id.map_or(0, MemberId::get),
+            peer_address: peer_address.into(),
+            client_address: client_address.into(),
+            context: None,
+        };
+        Call::repeatable(self, cluster::AddMember(request))
+            .decode(|response| Member::required(response.member))
     }
 
     /// Promotes a learner to voter. Fails with `PRECONDITION_FAILED` while the learner lags.
-    pub fn promote_member(&self, id: MemberId) -> Call<PromoteMember> {
-        Call::new(self, PromoteMember { id })
+    pub fn promote_member(&self, id: MemberId) -> Call<cluster::PromoteMember, Member> {
+        let request = v1::PromoteMemberRequest { id: id.get(), context: None };
+        Call::repeatable(self, cluster::PromoteMember(request))
+            .decode(|response| Member::required(response.member))
     }
 
     /// Removes a member permanently; its id is never reused. Unless forced, fails if the remaining
     /// reachable voters would not form a quorum.
-    pub fn remove_member(&self, id: MemberId, removal: Removal) -> Call<RemoveMember> {
-        Call::new(self, RemoveMember { id, removal })
+    pub fn remove_member(
+        &self,
+        id: MemberId,
+        removal: Removal,
+    ) -> Call<cluster::RemoveMember, Member> {
+        let force = removal == Removal::Forced;
+        let request = v1::RemoveMemberRequest { id: id.get(), force, context: None };
+        Call::repeatable(self, cluster::RemoveMember(request))
+            .decode(|response| Member::required(response.member))
     }
 }
 
@@ -166,105 +193,26 @@ impl From<v1::MemberContact> for MemberContact {
 }
 
 /// Asks the coordinator at `endpoint` why replication from or to it has stalled. `None`: it has not.
-pub fn replication_stall(client: &Client, endpoint: &Endpoint) -> Call<GetStall> {
-    Call::new(client, GetStall).via(endpoint)
+pub fn replication_stall(
+    client: &Client,
+    endpoint: &Endpoint,
+) -> Call<cluster::Replication, Option<String>> {
+    let request = v1::ReplicationRequest { with_tolerance: false };
+    Call::probe(client, cluster::Replication(request))
+        .decode(|response| Ok(response.stall))
+        .via(endpoint)
 }
 
 /// Asks the leader, through the coordinator at `endpoint`, for the fault tolerance. `None`: it has not told.
-pub fn fault_tolerance(client: &Client, endpoint: &Endpoint) -> Call<GetTolerance> {
-    Call::new(client, GetTolerance).via(endpoint)
+pub fn fault_tolerance(
+    client: &Client,
+    endpoint: &Endpoint,
+) -> Call<cluster::Replication, Option<v1::FaultTolerance>> {
+    let request = v1::ReplicationRequest { with_tolerance: true };
+    Call::probe(client, cluster::Replication(request))
+        .decode(|response| Ok(response.tolerance))
+        .via(endpoint)
 }
-
-/// See [`fault_tolerance`].
-#[derive(Debug, Clone)]
-#[non_exhaustive]
-pub struct GetTolerance;
-
-impl Operation for GetTolerance {
-    type Output = Option<v1::FaultTolerance>;
-    rpc!(
-        Probe,
-        cluster_service_client::ClusterServiceClient.replication(ReplicationRequest)
-            -> ReplicationResponse
-    );
-
-    fn request(&self, _: Carried) -> v1::ReplicationRequest {
-        v1::ReplicationRequest { with_tolerance: true }
-    }
-
-    fn read(&self, answer: v1::ReplicationResponse) -> Result<Self::Output, ConvertError> {
-        Ok(answer.tolerance)
-    }
-}
-
-/// See [`replication_stall`].
-#[derive(Debug, Clone)]
-#[non_exhaustive]
-pub struct GetStall;
-
-impl Operation for GetStall {
-    type Output = Option<String>;
-    rpc!(
-        Probe,
-        cluster_service_client::ClusterServiceClient.replication(ReplicationRequest)
-            -> ReplicationResponse
-    );
-
-    fn request(&self, _carried: Carried) -> Self::Request {
-        v1::ReplicationRequest::default()
-    }
-
-    fn read(&self, answer: Self::Answer) -> Result<Self::Output, ConvertError> {
-        Ok(answer.stall)
-    }
-}
-
-/// Reads a coordinator's own status.
-#[derive(Debug, Clone)]
-pub struct GetStatus;
-
-impl Operation for GetStatus {
-    type Output = MemberStatus;
-    rpc!(Probe, cluster_service_client::ClusterServiceClient.status(StatusRequest) -> StatusResponse);
-
-    fn request(&self, _carried: Carried) -> v1::StatusRequest {
-        v1::StatusRequest {}
-    }
-
-    fn read(&self, answer: v1::StatusResponse) -> Result<MemberStatus, ConvertError> {
-        let role = match v1::MemberRole::try_from(answer.role) {
-            Ok(v1::MemberRole::Leader) => Role::Leader,
-            Ok(v1::MemberRole::Follower) => Role::Follower,
-            Ok(v1::MemberRole::Candidate) => Role::Candidate,
-            Ok(v1::MemberRole::Learner) => Role::Learner,
-            Ok(v1::MemberRole::Unspecified) | Err(_) => {
-                return Err(ConvertError::new("role", format!("unknown value {}", answer.role)));
-            }
-        };
-        Ok(MemberStatus {
-            cluster_name: answer.cluster_name,
-            endpoint: answer.endpoint,
-            role,
-            leader: member_id(answer.leader_id),
-            applied_index: LogIndex(answer.applied_index),
-            last_log_index: LogIndex(answer.last_log_index),
-            last_log_term: answer.last_log_term,
-            checkpoint_index: LogIndex(answer.checkpoint_index),
-            oldest_revision: Revision(answer.oldest_revision),
-            state_hash: StateHash(answer.state_hash),
-            records: answer.records,
-            version: answer.version,
-            level: Level::told(answer.level),
-            level_known: Level::told(answer.level_known),
-            waits_for: answer.waits_for,
-            contacts: answer.contacts.into_iter().map(MemberContact::from).collect(),
-        })
-    }
-}
-
-/// Lists members.
-#[derive(Debug, Clone)]
-pub struct GetMembers;
 
 /// The cluster's members.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -347,137 +295,38 @@ impl Member {
     }
 
     fn required(member: Option<v1::Member>) -> Result<Self, ConvertError> {
-        member.map(Self::read).ok_or_else(|| ConvertError::new("member", "required"))
+        required(member, "member").map(Self::read)
     }
 }
 
-impl Read for GetMembers {}
-
-impl Operation for GetMembers {
-    type Output = Members;
-    rpc!(
-        Read,
-        cluster_service_client::ClusterServiceClient.members(MembersRequest) -> MembersResponse
-    );
-
-    fn request(&self, carried: Carried) -> v1::MembersRequest {
-        v1::MembersRequest { read: Some(carried.read.into()) }
-    }
-
-    fn read(&self, answer: v1::MembersResponse) -> Result<Members, ConvertError> {
-        let members = answer.members.into_iter().map(Member::read).collect();
-        Ok(Members { members, leader: member_id(answer.leader_id) })
-    }
-}
-
-/// Transfers leadership. Returns the new leader.
-#[derive(Debug, Clone)]
-pub struct TransferLeader {
-    target: Option<MemberId>,
-}
-
-impl Audited for TransferLeader {}
-
-impl Operation for TransferLeader {
-    const HAS_CONTEXT_HEADER: bool = true;
-    type Output = MemberId;
-    rpc!(
-        Control,
-        cluster_service_client::ClusterServiceClient.transfer_leader(TransferLeaderRequest)
-            -> TransferLeaderResponse
-    );
-
-    fn request(&self, _carried: Carried) -> v1::TransferLeaderRequest {
-        v1::TransferLeaderRequest { target_id: self.target.map_or(0, MemberId::get) }
-    }
-
-    fn read(&self, answer: v1::TransferLeaderResponse) -> Result<MemberId, ConvertError> {
-        member_id(answer.leader_id).ok_or_else(|| ConvertError::new("leader_id", "required"))
-    }
-}
-
-/// Adds a member and returns it.
-#[derive(Debug, Clone)]
-pub struct AddMember {
-    id: Option<MemberId>,
-    peer_address: String,
-    client_address: String,
-}
-
-impl Audited for AddMember {}
-
-impl Operation for AddMember {
-    type Output = Member;
-    rpc!(
-        Repeatable,
-        cluster_service_client::ClusterServiceClient.add_member(AddMemberRequest)
-            -> AddMemberResponse
-    );
-
-    fn request(&self, carried: Carried) -> v1::AddMemberRequest {
-        v1::AddMemberRequest {
-            id: self.id.map_or(0, MemberId::get),
-            peer_address: self.peer_address.clone(),
-            client_address: self.client_address.clone(),
-            context: carried.context,
+fn member_status(response: v1::StatusResponse) -> Result<MemberStatus, ConvertError> {
+    let role = match v1::MemberRole::try_from(response.role) {
+        Ok(v1::MemberRole::Leader) => Role::Leader,
+        Ok(v1::MemberRole::Follower) => Role::Follower,
+        Ok(v1::MemberRole::Candidate) => Role::Candidate,
+        Ok(v1::MemberRole::Learner) => Role::Learner,
+        Ok(v1::MemberRole::Unspecified) | Err(_) => {
+            return Err(ConvertError::new("role", format!("unknown value {}", response.role)));
         }
-    }
-
-    fn read(&self, answer: v1::AddMemberResponse) -> Result<Member, ConvertError> {
-        Member::required(answer.member)
-    }
-}
-
-/// Promotes a learner to voter and returns the member.
-#[derive(Debug, Clone)]
-pub struct PromoteMember {
-    id: MemberId,
-}
-
-impl Audited for PromoteMember {}
-
-impl Operation for PromoteMember {
-    type Output = Member;
-    rpc!(
-        Repeatable,
-        cluster_service_client::ClusterServiceClient.promote_member(PromoteMemberRequest)
-            -> PromoteMemberResponse
-    );
-
-    fn request(&self, carried: Carried) -> v1::PromoteMemberRequest {
-        v1::PromoteMemberRequest { id: self.id.get(), context: carried.context }
-    }
-
-    fn read(&self, answer: v1::PromoteMemberResponse) -> Result<Member, ConvertError> {
-        Member::required(answer.member)
-    }
-}
-
-/// Removes a member and returns it.
-#[derive(Debug, Clone)]
-pub struct RemoveMember {
-    id: MemberId,
-    removal: Removal,
-}
-
-impl Audited for RemoveMember {}
-
-impl Operation for RemoveMember {
-    type Output = Member;
-    rpc!(
-        Repeatable,
-        cluster_service_client::ClusterServiceClient.remove_member(RemoveMemberRequest)
-            -> RemoveMemberResponse
-    );
-
-    fn request(&self, carried: Carried) -> v1::RemoveMemberRequest {
-        let (id, force) = (self.id.get(), self.removal == Removal::Forced);
-        v1::RemoveMemberRequest { id, force, context: carried.context }
-    }
-
-    fn read(&self, answer: v1::RemoveMemberResponse) -> Result<Member, ConvertError> {
-        Member::required(answer.member)
-    }
+    };
+    Ok(MemberStatus {
+        cluster_name: response.cluster_name,
+        endpoint: response.endpoint,
+        role,
+        leader: member_id(response.leader_id),
+        applied_index: LogIndex(response.applied_index),
+        last_log_index: LogIndex(response.last_log_index),
+        last_log_term: response.last_log_term,
+        checkpoint_index: LogIndex(response.checkpoint_index),
+        oldest_revision: Revision(response.oldest_revision),
+        state_hash: StateHash(response.state_hash),
+        records: response.records,
+        version: response.version,
+        level: Level::told(response.level),
+        level_known: Level::told(response.level_known),
+        waits_for: response.waits_for,
+        contacts: response.contacts.into_iter().map(MemberContact::from).collect(),
+    })
 }
 
 /// Decodes a member id. On the wire, 0 means none.

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_proto::{
-    ConvertError,
-    v1::{self, snapshot_service_client::SnapshotServiceClient},
+    rpc::{Opened, snapshot},
+    v1,
 };
-use tonic::{Status, Streaming};
+use tonic::Streaming;
 
 use crate::{
-    call::{Call, Carried, Operation, Read, Safety, sent_mark::MarkingChannel},
+    call::{Call, Safety},
     client::Client,
     error::{Effect, Error},
     streams::silence::Silence,
@@ -36,14 +36,11 @@ impl Client {
     /// # Ok(())
     /// # }
     /// ```
-    pub fn save_snapshot(&self) -> Call<SaveSnapshot> {
-        Call::new(self, SaveSnapshot)
+    pub fn save_snapshot(&self) -> Call<snapshot::Save, SnapshotDownload> {
+        Call::streaming(self, Safety::Read, snapshot::Save(Default::default()))
+            .decode(|opened| Ok(SnapshotDownload::new(opened)))
     }
 }
-
-/// Starts a backup.
-#[derive(Debug, Clone)]
-pub struct SaveSnapshot;
 
 /// A backup that is being received.
 #[derive(Debug)]
@@ -87,53 +84,13 @@ impl SnapshotDownload {
         self.complete = message.last;
         Ok(Some(SnapshotPart { bytes: message.chunk, records: message.records_sent }))
     }
-}
 
-/// A backup stream with its first message.
-#[derive(Debug)]
-pub struct OpenedSnapshot {
-    first: v1::SaveSnapshotResponse,
-    rest: Streaming<v1::SaveSnapshotResponse>,
-}
-
-impl Read for SaveSnapshot {}
-
-impl Operation for SaveSnapshot {
-    const SAFETY: Safety = Safety::Read;
-    type Request = v1::SaveSnapshotRequest;
-    type Answer = OpenedSnapshot;
-    type Output = SnapshotDownload;
-
-    fn request(&self, carried: Carried) -> v1::SaveSnapshotRequest {
-        v1::SaveSnapshotRequest { read: Some(carried.read.into()) }
-    }
-
-    async fn send(
-        channel: MarkingChannel,
-        message_bytes_max: usize,
-        mut request: tonic::Request<v1::SaveSnapshotRequest>,
-    ) -> Result<tonic::Response<OpenedSnapshot>, Status> {
-        // The deadline applies to the first message, not to the whole stream.
-        request.metadata_mut().remove("grpc-timeout");
-        let mut client =
-            SnapshotServiceClient::new(channel).max_decoding_message_size(message_bytes_max);
-        let mut rest = client.save(request).await?.into_inner();
-        let first = rest.message().await?;
-        let first = first.ok_or_else(|| Status::unavailable("the backup has no header"))?;
-        Ok(tonic::Response::new(OpenedSnapshot { first, rest }))
-    }
-
-    fn header(answer: &OpenedSnapshot) -> Option<v1::ResponseHeader> {
-        answer.first.header
-    }
-
-    fn read(&self, answer: OpenedSnapshot) -> Result<SnapshotDownload, ConvertError> {
-        let OpenedSnapshot { first, rest } = answer;
-        Ok(SnapshotDownload {
+    fn new(Opened { first, rest }: Opened<v1::SaveSnapshotResponse>) -> Self {
+        Self {
             records: first.records_total,
             messages: rest,
             silence: Silence::default(),
             complete: first.last,
-        })
+        }
     }
 }

@@ -17,7 +17,7 @@ use quorate_core::{
     Record, SessionId, internal::link::LINKS_MAX,
 };
 use quorate_platform::{log, task::inherit};
-use quorate_proto::{ConvertError, Reason, convert::Start, v1};
+use quorate_proto::{Reason, convert::Start, rpc::holder, v1};
 use tokio::{
     sync::{Notify, watch},
     task::JoinHandle,
@@ -25,7 +25,7 @@ use tokio::{
 };
 
 use crate::{
-    call::{Call, Carried, Operation, Write, log_limit::LogLimit, rpc},
+    call::{Call, log_limit::LogLimit},
     client::Client,
     streams::{mirror::Mirror, watch::WatchOptions},
 };
@@ -48,33 +48,13 @@ impl Client {
         &self,
         session: impl Into<SessionId>,
         reports: Vec<LinkReport>,
-    ) -> Call<ReportLinks> {
-        Call::new(self, ReportLinks { session: session.into(), reports })
-    }
-}
-
-/// Reports on links.
-#[derive(Debug, Clone)]
-pub struct ReportLinks {
-    session: SessionId,
-    reports: Vec<LinkReport>,
-}
-
-impl Write for ReportLinks {}
-
-impl Operation for ReportLinks {
-    type Output = Vec<String>;
-    rpc!(Repeatable, holder_service_client::HolderServiceClient.report_links(ReportLinksRequest) -> HolderResponse);
-
-    fn request(&self, carried: Carried) -> Self::Request {
-        let mut request = v1::ReportLinksRequest::default();
-        (request.session, request.context) = (Some(self.session.into()), carried.context);
-        request.reports = self.reports.iter().map(Into::into).collect();
-        request
-    }
-
-    fn read(&self, answer: Self::Answer) -> Result<Vec<String>, ConvertError> {
-        Ok(answer.skipped)
+    ) -> Call<holder::ReportLinks, Vec<String>> {
+        let request = v1::ReportLinksRequest {
+            session: Some(session.into().into()),
+            reports: reports.iter().map(Into::into).collect(),
+            context: None,
+        };
+        Call::repeatable(self, holder::ReportLinks(request)).decode(|response| Ok(response.skipped))
     }
 }
 

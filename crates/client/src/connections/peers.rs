@@ -11,11 +11,11 @@ use quorate_core::{
     internal::link::{PEERS_MAX, broken},
 };
 use quorate_platform::log;
-use quorate_proto::{ConvertError, v1};
+use quorate_proto::{rpc::holder, v1};
 use tokio::{sync::Notify, time::sleep};
 
 use crate::{
-    call::{Call, Carried, Operation, Response, Write, log_limit::LogLimit, rpc},
+    call::{Call, Response, log_limit::LogLimit},
     client::Client,
     registry::ownership::is_in_doubt,
 };
@@ -31,34 +31,13 @@ impl Client {
         &self,
         session: impl Into<SessionId>,
         reports: Vec<PeerReport>,
-    ) -> Call<ReportPeers> {
-        Call::new(self, ReportPeers { session: session.into(), reports: reports.into() })
-    }
-}
-
-/// Reports on the owners of shards. Idempotent.
-#[derive(Debug, Clone)]
-pub struct ReportPeers {
-    session: SessionId,
-    reports: Arc<[PeerReport]>,
-}
-
-impl Write for ReportPeers {}
-
-impl Operation for ReportPeers {
-    type Output = Vec<String>;
-    rpc!(Repeatable, holder_service_client::HolderServiceClient.report_peers(ReportPeersRequest) -> HolderResponse);
-
-    fn request(&self, carried: Carried) -> Self::Request {
-        v1::ReportPeersRequest {
-            session: Some(self.session.into()),
-            peers: self.reports.iter().map(message).collect(),
-            context: carried.context,
-        }
-    }
-
-    fn read(&self, answer: Self::Answer) -> Result<Vec<String>, ConvertError> {
-        Ok(answer.skipped)
+    ) -> Call<holder::ReportPeers, Vec<String>> {
+        let request = v1::ReportPeersRequest {
+            session: Some(session.into().into()),
+            peers: reports.iter().map(message).collect(),
+            context: None,
+        };
+        Call::repeatable(self, holder::ReportPeers(request)).decode(|response| Ok(response.skipped))
     }
 }
 
@@ -109,16 +88,21 @@ impl Peers {
                 let reports: Vec<_> =
                     std::mem::take(&mut *self.unsent.lock()).into_values().collect();
                 for batch in reports.chunks(PEERS_MAX) {
-                    self.send_batch(client.report_peers(session, batch.to_vec()), &mut log).await;
+                    self.send_batch(&client, session, batch, &mut log).await;
                 }
                 sleep(PAUSE).await;
             }
         }
     }
 
-    async fn send_batch(&self, call: Call<ReportPeers>, log: &mut LogLimit) {
-        let reports = call.operation.reports.clone();
-        match call.await {
+    async fn send_batch(
+        &self,
+        client: &Client,
+        session: SessionId,
+        reports: &[PeerReport],
+        log: &mut LogLimit,
+    ) {
+        match client.report_peers(session, reports.to_vec()).await {
             Ok(Response { value: skipped, .. }) => {
                 if !skipped.is_empty() && log.is_due() {
                     log::warn!(count = skipped.len(), first = %skipped[0], "reports on peers were skipped");
@@ -129,7 +113,7 @@ impl Peers {
                     log::warn!(%error, "cannot report on peers");
                 }
                 if is_in_doubt(&error) {
-                    self.put_back(&reports);
+                    self.put_back(reports);
                 }
             }
         }

@@ -1,7 +1,5 @@
 //! Network definitions: a spec and its options, applied atomically.
 
-use std::sync::Arc;
-
 use quorate_core::{ApplyOutcome, Name, registry::plan::NetworkPlan};
 pub use quorate_core::{
     dataflow::definition::{
@@ -13,19 +11,17 @@ pub use quorate_core::{
 use quorate_proto::{
     ConvertError,
     convert::{
-        NetworkNumbers,
+        NetworkNumbers, Within as _, nested,
         network::{apply_outcome, network_spec},
     },
+    rpc::definition,
     v1,
 };
 
 use crate::{
-    call::{Call, Carried, Operation, Read, Write, rpc},
+    call::{Call, ExtraHeader},
     client::Client,
-    registry::{
-        network::numbers,
-        plan::{PlanNetwork, PlannedNetwork, SupposedWorker},
-    },
+    registry::plan::{PlannedNetwork, SupposedWorker, planned_network, supposed_worker},
 };
 
 impl Client {
@@ -40,15 +36,21 @@ impl Client {
         &self,
         name: &Name,
         definition: NetworkDefinition,
-    ) -> Call<ApplyDefinition> {
-        let (name, definition) = (name.clone(), Arc::new(definition));
-        Call::new(self, ApplyDefinition { name, definition, force: false, no_wait: false })
+    ) -> Call<definition::Apply, AppliedDefinition> {
+        let request = v1::ApplyDefinitionRequest {
+            name: name.to_string(),
+            spec: Some((&definition.spec).into()),
+            options: Some((&definition.options).into()),
+            ..Default::default()
+        };
+        Call::write(self, definition::Apply(request)).long().decode(applied)
     }
 
     /// Returns a network's spec and options as of one revision. Fails with `NotFound` if it does
     /// not exist.
-    pub fn get_definition(&self, name: &Name) -> Call<GetDefinition> {
-        Call::new(self, GetDefinition { name: name.clone() })
+    pub fn get_definition(&self, name: &Name) -> Call<definition::Get, NetworkDefinition> {
+        let request = v1::GetNetworkRequest { name: name.to_string(), read: None };
+        Call::read(self, definition::Get(request)).with_header(ExtraHeader::Level).decode(found)
     }
 
     /// The dry run of [`Client::apply_definition`]. `workers` is as for [`Client::plan_network`].
@@ -57,26 +59,23 @@ impl Client {
         name: &Name,
         definition: NetworkDefinition,
         workers: Vec<SupposedWorker>,
-    ) -> Call<PlanDefinition> {
-        let network = self.plan_network(name, definition.spec, workers).operation;
-        Call::new(self, PlanDefinition { network, options: Arc::new(definition.options) })
+    ) -> Call<definition::Plan, PlannedDefinition> {
+        let request = v1::PlanDefinitionRequest {
+            name: name.to_string(),
+            spec: Some((&definition.spec).into()),
+            options: Some((&definition.options).into()),
+            workers: workers.into_iter().map(supposed_worker).collect(),
+            read: None,
+        };
+        Call::read(self, definition::Plan(request)).long().decode(planned)
     }
 }
 
-/// Applies a definition.
-#[derive(Debug, Clone)]
-pub struct ApplyDefinition {
-    pub(crate) name: Name,
-    pub(crate) definition: Arc<NetworkDefinition>,
-    pub(crate) force: bool,
-    pub(crate) no_wait: bool,
-}
-
-impl Call<ApplyDefinition> {
+impl Call<definition::Apply, AppliedDefinition> {
     /// Switches without letting the messages in flight finish. They are redelivered, and saved state may count them twice.
     /// Also switches if that strands saved state or an offset.
     pub fn force(mut self) -> Self {
-        self.operation.force = true;
+        self.operation.0.force = true;
         self
     }
 }
@@ -99,75 +98,6 @@ pub struct AppliedDefinition {
     pub warning: Option<String>,
 }
 
-impl Write for ApplyDefinition {}
-
-impl Operation for ApplyDefinition {
-    type Output = AppliedDefinition;
-    const IS_LONG: bool = true;
-    rpc!(
-        Write,
-        definition_service_client::DefinitionServiceClient.apply(ApplyDefinitionRequest)
-            -> ApplyDefinitionResponse
-    );
-
-    fn request(&self, carried: Carried) -> Self::Request {
-        let mut request = v1::ApplyDefinitionRequest {
-            name: self.name.to_string(),
-            spec: Some((&self.definition.spec).into()),
-            options: Some((&self.definition.options).into()),
-            ..Default::default()
-        };
-        (request.force, request.no_wait) = (self.force, self.no_wait);
-        request.context = carried.context;
-        request
-    }
-
-    fn read(&self, answer: Self::Answer) -> Result<AppliedDefinition, ConvertError> {
-        Ok(AppliedDefinition {
-            outcome: apply_outcome(answer.outcome)?,
-            network: numbers(answer.network, "network")?,
-            options_changed: answer.options_changed,
-            is_pending: answer.pending,
-            warning: Some(answer.warning).filter(|it| !it.is_empty()),
-        })
-    }
-}
-
-/// Reads a definition.
-#[derive(Debug, Clone)]
-pub struct GetDefinition {
-    pub(crate) name: Name,
-}
-
-impl Read for GetDefinition {}
-
-impl Operation for GetDefinition {
-    type Output = NetworkDefinition;
-    const HAS_LEVEL_HEADER: bool = true;
-    rpc!(
-        Read,
-        definition_service_client::DefinitionServiceClient.get(GetNetworkRequest)
-            -> GetDefinitionResponse
-    );
-
-    fn request(&self, carried: Carried) -> Self::Request {
-        v1::GetNetworkRequest { name: self.name.to_string(), read: Some(carried.read.into()) }
-    }
-
-    fn read(&self, answer: Self::Answer) -> Result<NetworkDefinition, ConvertError> {
-        let options = NetworkOptions::decode(answer.options.unwrap_or_default().json.as_bytes());
-        let options = options.map_err(|error| ConvertError::new("options", error.to_string()))?;
-        Ok(NetworkDefinition::new(network_spec(answer.spec)?, options))
-    }
-}
-
-/// Plans a definition without applying it.
-#[derive(Debug, Clone)]
-pub struct PlanDefinition {
-    pub(crate) network: PlanNetwork,
-    pub(crate) options: Arc<NetworkOptions>,
-}
-
 /// The result of a dry run of a definition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
@@ -180,31 +110,26 @@ pub struct PlannedDefinition {
     pub options_changed: bool,
 }
 
-impl Read for PlanDefinition {}
+fn applied(response: v1::ApplyDefinitionResponse) -> Result<AppliedDefinition, ConvertError> {
+    Ok(AppliedDefinition {
+        outcome: apply_outcome(response.outcome)?,
+        network: nested(response.network, "network")?,
+        options_changed: response.options_changed,
+        is_pending: response.pending,
+        warning: Some(response.warning).filter(|warning| !warning.is_empty()),
+    })
+}
 
-impl Operation for PlanDefinition {
-    type Output = PlannedDefinition;
-    const IS_LONG: bool = true;
-    rpc!(
-        Read,
-        definition_service_client::DefinitionServiceClient.plan(PlanDefinitionRequest)
-            -> PlanDefinitionResponse
-    );
+pub(super) fn found(
+    response: v1::GetDefinitionResponse,
+) -> Result<NetworkDefinition, ConvertError> {
+    let options = NetworkOptions::decode(response.options.unwrap_or_default().json.as_bytes());
+    let options = options.map_err(|error| ConvertError::new("options", error.to_string()))?;
+    Ok(NetworkDefinition::new(network_spec(response.spec)?, options))
+}
 
-    fn request(&self, carried: Carried) -> Self::Request {
-        let network = self.network.request(carried);
-        v1::PlanDefinitionRequest {
-            name: network.name,
-            spec: network.spec,
-            options: Some(self.options.as_ref().into()),
-            workers: network.workers,
-            read: network.read,
-        }
-    }
-
-    fn read(&self, answer: Self::Answer) -> Result<PlannedDefinition, ConvertError> {
-        let planned = self.network.read(answer.plan.unwrap_or_default());
-        let PlannedNetwork { plan, numbers } = planned.map_err(|error| error.within("plan"))?;
-        Ok(PlannedDefinition { plan, numbers, options_changed: answer.options_changed })
-    }
+fn planned(response: v1::PlanDefinitionResponse) -> Result<PlannedDefinition, ConvertError> {
+    let PlannedNetwork { plan, numbers } =
+        planned_network(response.plan.unwrap_or_default()).within("plan")?;
+    Ok(PlannedDefinition { plan, numbers, options_changed: response.options_changed })
 }

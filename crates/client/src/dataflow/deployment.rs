@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use quorate_core::{ApplyOutcome, Name, digest, internal::deployment::deploy_prefix};
 use quorate_platform::log;
-use quorate_proto::{ConvertError, v1};
+use quorate_proto::{convert::required, rpc::definition, v1};
 use tokio::time::{Instant, sleep};
 
 use crate::{
     Client, Error, ErrorKind, Response,
-    call::{Call, Carried, Operation, Read, rpc},
-    dataflow::definition::{AppliedDefinition, GetDefinition, NetworkDefinition},
+    call::Call,
+    dataflow::definition::{AppliedDefinition, NetworkDefinition, found},
 };
 
 /// A drain without progress for this long has stalled. Longer than it takes to replace a lost worker.
@@ -31,32 +31,15 @@ pub enum Waited {
     Failed(String),
 }
 
-/// Reads a definition with its status.
-#[derive(Debug, Clone)]
-struct GetStatus(GetDefinition);
+/// A definition with its status.
+type Deployed = (NetworkDefinition, v1::DeploymentStatus);
 
-impl Read for GetStatus {}
-
-impl Operation for GetStatus {
-    type Output = (NetworkDefinition, v1::DeploymentStatus);
-    rpc!(
-        Read,
-        definition_service_client::DefinitionServiceClient.get(GetNetworkRequest)
-            -> GetDefinitionResponse
-    );
-
-    fn request(&self, carried: Carried) -> Self::Request {
-        self.0.request(carried)
-    }
-
-    fn read(&self, mut answer: Self::Answer) -> Result<Self::Output, ConvertError> {
-        let status = answer.status.take().ok_or_else(|| ConvertError::new("status", "required"))?;
-        Ok((self.0.read(answer)?, status))
-    }
-}
-
-fn get(client: &Client, name: &Name) -> Call<GetStatus> {
-    Call::new(client, GetStatus(GetDefinition { name: name.clone() }))
+fn get(client: &Client, name: &Name) -> Call<definition::Get, Deployed> {
+    let request = v1::GetNetworkRequest { name: name.to_string(), read: None };
+    Call::read(client, definition::Get(request)).decode(|mut response| {
+        let status = required(response.status.take(), "status")?;
+        Ok((found(response)?, status))
+    })
 }
 
 /// Returns a network's deployment status, or `None` if the network does not exist.
@@ -81,7 +64,8 @@ pub async fn submit(
     force: bool,
 ) -> Result<Response<AppliedDefinition>, Error> {
     let mut call = client.apply_definition(name, definition.clone());
-    (call.operation.force, call.operation.no_wait) = (force, true);
+    call.operation.0.force = force;
+    call.operation.0.no_wait = true;
     call.await
 }
 
@@ -134,10 +118,7 @@ async fn follow(
     client: &Client,
     name: &Name,
     mut report: impl FnMut(&str),
-    mut check: impl FnMut(
-        &Response<<GetStatus as Operation>::Output>,
-        &v1::DeploymentStatus,
-    ) -> Option<Waited>,
+    mut check: impl FnMut(&Response<Deployed>, &v1::DeploymentStatus) -> Option<Waited>,
 ) -> Result<Waited, Error> {
     let began = Instant::now();
     let (mut progress, mut reported) = ((0, began), (String::new(), began));

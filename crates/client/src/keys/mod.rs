@@ -4,4 +4,5 @@ pub mod expiry;
 pub(crate) mod export;
 pub mod records;
 pub mod transaction;
+pub(crate) mod typed;
 pub(crate) mod value;

@@ -8,18 +8,18 @@ use quorate_core::{Key, KeyRange, KeyedRecord, Kind, Name, Record, SessionId, St
 use quorate_proto::{
     ConvertError,
     convert::{
-        Consistency,
+        Within as _, each,
         record::{keyed_record, keyed_records, keyed_revisions},
     },
+    rpc::store,
     v1,
 };
 
 use crate::{
     call::{
-        Call, Carried, Operation, Read, Response, Write,
+        Call, Carried, Operation, Response,
         direct::{self, DirectRead},
         pages::{self, Continued},
-        rpc,
     },
     client::Client,
     error::Error,
@@ -95,7 +95,7 @@ impl<K: IntoKey> IntoRange for K {
 }
 
 impl Client {
-    /// Writes an entry (or, with a setting's [`Key`], a setting). See [`Call<Put>`].
+    /// Writes an entry (or, with a setting's [`Key`], a setting). Returns the previous record, if [requested](Call::returning_previous).
     ///
     /// ```no_run
     /// # async fn example(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
@@ -104,9 +104,14 @@ impl Client {
     /// # Ok(())
     /// # }
     /// ```
-    pub fn put(&self, key: impl IntoKey, value: impl IntoValue) -> Call<Put> {
-        let (key, value) = (key.into_key(), value.into_value());
-        Call::new(self, Put { key, value, return_previous: false, session: None })
+    pub fn put(
+        &self,
+        key: impl IntoKey,
+        value: impl IntoValue,
+    ) -> Call<store::Put, Option<FoundRecord>> {
+        let key = Some(key.into_key().into());
+        let request = v1::PutRequest { key, value: value.into_value(), ..Default::default() };
+        Call::write(self, store::Put(request)).pipelined().decode(previous_record)
     }
 
     /// Reads one record of any kind. Returns `None` if it does not exist.
@@ -122,122 +127,146 @@ impl Client {
     /// # Ok(())
     /// # }
     /// ```
-    pub fn get(&self, key: impl IntoKey) -> Call<Get> {
-        Call::new(self, Get { key: key.into_key() })
+    pub fn get(&self, key: impl IntoKey) -> Call<Range, Option<FoundRecord>> {
+        Call::read(self, Range::new(key, Content::Records))
+            .pipelined()
+            .decode(first_record)
+            .with_runner(direct::run)
     }
 
-    /// Reads one page of records of one kind, in key order. See [`Call<Range>`].
-    pub fn range(&self, range: impl IntoRange) -> Call<Range> {
-        Call::new(self, Range { range: range.into_range(), limit: 0, count: None })
+    /// Reads one page of records of one kind, in key order.
+    pub fn range(&self, range: impl IntoRange) -> Call<Range, Page> {
+        Call::read(self, Range::new(range, Content::Records))
+            .decode_with(page)
+            .with_runner(direct::run)
     }
 
     /// Reads one page of keys and revisions, without values.
-    pub fn keys(&self, range: impl IntoRange) -> Call<Keys> {
-        Call::new(self, Keys { range: range.into_range(), limit: 0, count: None })
+    pub fn keys(&self, range: impl IntoRange) -> Call<Range, KeyPage> {
+        Call::read(self, Range::new(range, Content::Keys))
+            .decode_with(key_page)
+            .with_runner(direct::run)
     }
 
     /// Counts records.
-    pub fn count(&self, range: impl IntoRange) -> Call<Count> {
-        Call::new(self, Count { range: range.into_range() })
+    pub fn count(&self, range: impl IntoRange) -> Call<Range, u64> {
+        Call::read(self, Range::new(range, Content::Count))
+            .decode(|response| Ok(response.count))
+            .with_runner(direct::run)
     }
 
     /// Deletes entries, or resets settings to their defaults. A range spares the keys of held locks and of existing networks.
-    pub fn delete(&self, range: impl IntoRange) -> Call<Delete> {
-        Call::new(self, Delete { range: range.into_range(), return_previous: false })
+    pub fn delete(&self, range: impl IntoRange) -> Call<store::Delete, DeletedRecords> {
+        let selector = Some(range.into_range().into());
+        let request = v1::DeleteRequest { selector, return_previous: false, context: None };
+        Call::write(self, store::Delete(request)).pipelined().decode(|response| {
+            let previous = keyed_records(response.previous, "previous")?;
+            Ok(DeletedRecords { deleted: response.deleted, previous })
+        })
     }
 
     /// Sets a setting.
-    pub fn put_setting(&self, name: &Name, value: impl Into<String>) -> Call<Put> {
+    pub fn put_setting(
+        &self,
+        name: &Name,
+        value: impl Into<String>,
+    ) -> Call<store::Put, Option<FoundRecord>> {
         self.put(Key::setting(name), value.into())
     }
 
     /// Sets a setting back to its default.
-    pub fn reset_setting(&self, name: &Name) -> Call<Delete> {
+    pub fn reset_setting(&self, name: &Name) -> Call<store::Delete, DeletedRecords> {
         self.delete(Key::setting(name))
     }
 
     /// Lists the settings that are not at their defaults, sorted by name.
-    pub fn settings(&self) -> Call<Range> {
+    pub fn settings(&self) -> Call<Range, Page> {
         self.range(KeyRange::all(Kind::Setting))
     }
 }
 
-/// Writes one record. Returns the previous record, if requested.
-#[derive(Debug, Clone)]
-pub struct Put {
-    key: Key,
-    value: Bytes,
-    return_previous: bool,
-    session: Option<SessionId>,
-}
-
-impl Write for Put {}
-
-impl Operation for Put {
-    type Output = Option<FoundRecord>;
-    rpc!(Write, with others, store_service_client::StoreServiceClient.put(PutRequest) -> PutResponse);
-
-    fn request(&self, carried: Carried) -> v1::PutRequest {
-        let Self { key, value, return_previous, session } = self.clone();
-        let (key, session) = (Some(key.into()), session.map(Into::into));
-        v1::PutRequest { key, value, return_previous, session, context: carried.context }
-    }
-
-    fn read(&self, answer: v1::PutResponse) -> Result<Self::Output, ConvertError> {
-        let previous = answer.previous.map(keyed_record).transpose();
-        Ok(previous.map_err(|error| error.within("previous"))?.map(|(_, record)| record))
-    }
-}
-
-impl Call<Put> {
+impl Call<store::Put, Option<FoundRecord>> {
     /// Requests the previous record, if there was one.
     pub fn returning_previous(mut self) -> Self {
-        self.operation.return_previous = true;
+        self.operation.0.return_previous = true;
         self
     }
 
     /// Binds the entry to a session: it is deleted at the revision at which the session ends.
     pub fn bound_to(mut self, session: impl Into<SessionId>) -> Self {
-        self.operation.session = Some(session.into());
+        self.operation.0.session = Some(session.into().into());
         self
     }
 }
 
-/// Reads one record.
-#[derive(Debug, Clone)]
-pub struct Get {
-    key: Key,
+pub(super) fn previous_record(
+    response: v1::PutResponse,
+) -> Result<Option<FoundRecord>, ConvertError> {
+    let previous = response.previous.map(keyed_record).transpose().within("previous")?;
+    Ok(previous.map(|(_, record)| record))
 }
 
-impl Read for Get {}
-
-impl DirectRead for Get {
-    fn read_state(&self, state: &State) -> Option<Self::Output> {
-        direct::entry(state, &self.key)
-    }
-}
-
-impl Operation for Get {
-    type Output = Option<FoundRecord>;
-    rpc!(Read, direct, with others, store_service_client::StoreServiceClient.range(RangeRequest) -> RangeResponse);
-
-    fn request(&self, carried: Carried) -> v1::RangeRequest {
-        range_request(&KeyRange::Single(self.key.clone()), carried.read)
-    }
-
-    fn read(&self, answer: v1::RangeResponse) -> Result<Self::Output, ConvertError> {
-        let records = keyed_records(answer.records, "records")?;
-        Ok(records.into_iter().next().map(|(_, record)| record))
-    }
-}
-
-/// Reads records.
+/// A read of one record or of a range.
 #[derive(Debug, Clone)]
 pub struct Range {
     range: KeyRange,
+    content: Content,
     limit: u32,
     /// The count to report. If set, the coordinator skips counting.
     count: Option<u64>,
+}
+
+/// What a read returns of the records in its range.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Content {
+    Records,
+    Keys,
+    Count,
+}
+
+impl Range {
+    /// Counts an empty range, as a probe whose only result is the response header.
+    pub(crate) fn nothing() -> Self {
+        let end = Bytes::from_static(b"\0");
+        Self::new(KeyRange::Bounds { kind: Kind::Entry, start: end.clone(), end }, Content::Count)
+    }
+
+    fn new(range: impl IntoRange, content: Content) -> Self {
+        Self { range: range.into_range(), content, limit: 0, count: None }
+    }
+}
+
+impl Operation for Range {
+    type Rpc = store::Range;
+
+    fn message(&self, carried: Carried) -> v1::RangeRequest {
+        v1::RangeRequest {
+            selector: Some(self.range.clone().into()),
+            read: Some(carried.read.into()),
+            limit: self.limit,
+            keys_only: self.content == Content::Keys,
+            count_only: self.content == Content::Count,
+            without_count: self.count.is_some(),
+        }
+    }
+}
+
+fn first_record(response: v1::RangeResponse) -> Result<Option<FoundRecord>, ConvertError> {
+    let records = keyed_records(response.records, "records")?;
+    Ok(records.into_iter().next().map(|(_, record)| record))
+}
+
+impl DirectRead<Range> for Option<FoundRecord> {
+    fn read_state(read: &Range, state: &State) -> Option<Self> {
+        let KeyRange::Single(key) = &read.range else { return None };
+        direct::entry(state, key)
+    }
+}
+
+impl DirectRead<Range> for u64 {
+    fn read_state(read: &Range, state: &State) -> Option<Self> {
+        direct::entries(state, &read.range, 0).map(|records| records.len() as u64)
+    }
 }
 
 /// One page of the records in a range.
@@ -252,52 +281,40 @@ pub struct Page {
     pub count: u64,
 }
 
-impl Read for Range {}
+fn page(read: &Range, response: v1::RangeResponse) -> Result<Page, ConvertError> {
+    let records = keyed_records(response.records, "records")?;
+    Ok(Page { records, more: response.more, count: read.count.unwrap_or(response.count) })
+}
 
-impl DirectRead for Range {
-    fn read_state(&self, state: &State) -> Option<Self::Output> {
-        let records = direct::entries(state, &self.range, self.limit)?;
-        let count = self.count.unwrap_or(records.len() as u64);
-        Some(Page { records, more: false, count })
+impl DirectRead<Range> for Page {
+    fn read_state(read: &Range, state: &State) -> Option<Self> {
+        let records = direct::entries(state, &read.range, read.limit)?;
+        let count = read.count.unwrap_or(records.len() as u64);
+        Some(Self { records, more: false, count })
     }
 }
 
-impl Operation for Range {
-    type Output = Page;
-    rpc!(Read, direct, store_service_client::StoreServiceClient.range(RangeRequest) -> RangeResponse);
-
-    fn request(&self, carried: Carried) -> v1::RangeRequest {
-        let (limit, without_count) = (self.limit, self.count.is_some());
-        v1::RangeRequest { limit, without_count, ..range_request(&self.range, carried.read) }
-    }
-
-    fn read(&self, answer: v1::RangeResponse) -> Result<Page, ConvertError> {
-        let records = keyed_records(answer.records, "records")?;
-        Ok(Page { records, more: answer.more, count: self.count.unwrap_or(answer.count) })
-    }
-}
-
-impl Continued for Range {
+impl Continued<Range> for Page {
     type Item = KeyedRecord;
 
-    fn items(page: Page) -> (Vec<Self::Item>, bool) {
-        (page.records, page.more)
+    fn items(self) -> (Vec<Self::Item>, bool) {
+        (self.records, self.more)
     }
 
-    fn range(&self) -> KeyRange {
-        self.range.clone()
+    fn range(read: &Range) -> KeyRange {
+        read.range.clone()
     }
 
-    fn item(&self, record: KeyedRecord) -> Option<Self::Item> {
+    fn item(_: &Range, record: KeyedRecord) -> Option<Self::Item> {
         Some(record)
     }
 
-    fn continue_after(&mut self, last: &Self::Item) {
-        self.range = rest(&self.range, &last.0);
+    fn continue_after(read: &mut Range, last: &Self::Item) {
+        read.range = rest(&read.range, &last.0);
     }
 }
 
-impl Call<Range> {
+impl Call<Range, Page> {
     /// Limits the number of records. 0 means the cluster's limit (setting `range_records_max`).
     pub fn limit(mut self, records: u32) -> Self {
         self.operation.limit = records;
@@ -389,15 +406,6 @@ pub(crate) fn prefix_end(prefix: &[u8]) -> Bytes {
     end.into()
 }
 
-/// Reads the keys and revisions of records.
-#[derive(Debug, Clone)]
-pub struct Keys {
-    range: KeyRange,
-    limit: u32,
-    /// The count to report. If set, the coordinator skips counting.
-    count: Option<u64>,
-}
-
 /// One page of the keys in a range.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyPage {
@@ -409,59 +417,44 @@ pub struct KeyPage {
     pub count: u64,
 }
 
-impl Read for Keys {}
-
-impl DirectRead for Keys {
-    fn read_state(&self, state: &State) -> Option<Self::Output> {
-        let records = direct::entries(state, &self.range, self.limit)?;
-        let count = self.count.unwrap_or(records.len() as u64);
-        Some(KeyPage { keys: records.into_iter().map(without_value).collect(), more: false, count })
-    }
-}
-
 fn without_value((key, record): KeyedRecord) -> (Key, Versioned<()>) {
     let Versioned { created, modified, version, .. } = *record;
     (key, Versioned { created, modified, version, value: () })
 }
 
-impl Operation for Keys {
-    type Output = KeyPage;
-    rpc!(Read, direct, store_service_client::StoreServiceClient.range(RangeRequest) -> RangeResponse);
+fn key_page(read: &Range, response: v1::RangeResponse) -> Result<KeyPage, ConvertError> {
+    let keys = each(response.records, "records", keyed_revisions)?;
+    Ok(KeyPage { keys, more: response.more, count: read.count.unwrap_or(response.count) })
+}
 
-    fn request(&self, carried: Carried) -> v1::RangeRequest {
-        let (limit, without_count) = (self.limit, self.count.is_some());
-        let request = range_request(&self.range, carried.read);
-        v1::RangeRequest { limit, without_count, keys_only: true, ..request }
-    }
-
-    fn read(&self, answer: v1::RangeResponse) -> Result<KeyPage, ConvertError> {
-        let keys = answer.records.into_iter().map(keyed_revisions).collect::<Result<_, _>>();
-        let keys = keys.map_err(|error| error.within("records"))?;
-        Ok(KeyPage { keys, more: answer.more, count: self.count.unwrap_or(answer.count) })
+impl DirectRead<Range> for KeyPage {
+    fn read_state(read: &Range, state: &State) -> Option<Self> {
+        let Page { records, more, count } = Page::read_state(read, state)?;
+        Some(Self { keys: records.into_iter().map(without_value).collect(), more, count })
     }
 }
 
-impl Continued for Keys {
+impl Continued<Range> for KeyPage {
     type Item = (Key, Versioned<()>);
 
-    fn items(page: KeyPage) -> (Vec<Self::Item>, bool) {
-        (page.keys, page.more)
+    fn items(self) -> (Vec<Self::Item>, bool) {
+        (self.keys, self.more)
     }
 
-    fn range(&self) -> KeyRange {
-        self.range.clone()
+    fn range(read: &Range) -> KeyRange {
+        read.range.clone()
     }
 
-    fn item(&self, record: KeyedRecord) -> Option<Self::Item> {
+    fn item(_: &Range, record: KeyedRecord) -> Option<Self::Item> {
         Some(without_value(record))
     }
 
-    fn continue_after(&mut self, last: &Self::Item) {
-        self.range = rest(&self.range, &last.0);
+    fn continue_after(read: &mut Range, last: &Self::Item) {
+        read.range = rest(&read.range, &last.0);
     }
 }
 
-impl Call<Keys> {
+impl Call<Range, KeyPage> {
     /// Reads all keys in the range, or the first [`Self::limit`], like `all` of [`Client::range`].
     ///
     /// # Errors
@@ -488,56 +481,6 @@ impl Call<Keys> {
     }
 }
 
-/// Counts records.
-#[derive(Debug, Clone)]
-pub struct Count {
-    range: KeyRange,
-}
-
-impl Count {
-    /// Counts an empty range, as a probe whose only result is the response header.
-    pub(crate) fn nothing() -> Self {
-        let end = Bytes::from_static(b"\0");
-        Self { range: KeyRange::Bounds { kind: Kind::Entry, start: end.clone(), end } }
-    }
-}
-
-impl Read for Count {}
-
-impl DirectRead for Count {
-    fn read_state(&self, state: &State) -> Option<Self::Output> {
-        direct::entries(state, &self.range, 0).map(|records| records.len() as u64)
-    }
-}
-
-impl Operation for Count {
-    type Output = u64;
-    rpc!(Read, direct, store_service_client::StoreServiceClient.range(RangeRequest) -> RangeResponse);
-
-    fn request(&self, carried: Carried) -> v1::RangeRequest {
-        v1::RangeRequest { count_only: true, ..range_request(&self.range, carried.read) }
-    }
-
-    fn read(&self, answer: v1::RangeResponse) -> Result<u64, ConvertError> {
-        Ok(answer.count)
-    }
-}
-
-fn range_request(range: &KeyRange, read: Consistency) -> v1::RangeRequest {
-    v1::RangeRequest {
-        selector: Some(range.clone().into()),
-        read: Some(read.into()),
-        ..v1::RangeRequest::default()
-    }
-}
-
-/// Deletes records.
-#[derive(Debug, Clone)]
-pub struct Delete {
-    range: KeyRange,
-    return_previous: bool,
-}
-
 /// The result of a delete.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeletedRecords {
@@ -547,28 +490,10 @@ pub struct DeletedRecords {
     pub previous: Vec<KeyedRecord>,
 }
 
-impl Write for Delete {}
-
-impl Operation for Delete {
-    type Output = DeletedRecords;
-    rpc!(Write, with others, store_service_client::StoreServiceClient.delete(DeleteRequest) -> DeleteResponse);
-
-    fn request(&self, carried: Carried) -> v1::DeleteRequest {
-        let Self { range, return_previous } = self.clone();
-        let (selector, context) = (Some(range.into()), carried.context);
-        v1::DeleteRequest { selector, return_previous, context }
-    }
-
-    fn read(&self, answer: v1::DeleteResponse) -> Result<DeletedRecords, ConvertError> {
-        let previous = keyed_records(answer.previous, "previous")?;
-        Ok(DeletedRecords { deleted: answer.deleted, previous })
-    }
-}
-
-impl Call<Delete> {
+impl Call<store::Delete, DeletedRecords> {
     /// Requests the deleted records.
     pub fn returning_previous(mut self) -> Self {
-        self.operation.return_previous = true;
+        self.operation.0.return_previous = true;
         self
     }
 }

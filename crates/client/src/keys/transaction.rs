@@ -3,19 +3,21 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
 use quorate_core::{
     Entry, Epoch, Guard, Key, KeyRange, Kind, Operation as Step, PartitionId, Precondition, Record,
     Revision, SessionId, Test, Transaction, TransactionReply, internal::expiry::Ttls,
 };
-use quorate_proto::{ConvertError, convert::transaction::transaction_reply, v1};
+use quorate_proto::{
+    convert::transaction::transaction_reply,
+    rpc::{expiry, store},
+    v1,
+};
 
 use crate::{
-    call::{Call, Carried, Operation, Response, Write, rpc},
+    call::{Call, Carried, Operation, Running},
     client::Client,
-    error::Error,
     keys::{
-        expiry::{CommitExpiring, ttl_ms},
+        expiry::ttl_ms,
         records::{IntoKey, IntoRange},
         value::IntoValue,
     },
@@ -201,9 +203,12 @@ impl TransactionBuilder {
 
     /// Commits the transaction. The response reports which branch ran, with a result for each of
     /// its operations.
-    pub fn commit(self) -> Call<Commit> {
+    pub fn commit(self) -> Call<Commit, TransactionReply> {
         let Self { client, transaction, ttls, keep_lifetimes, fenced, .. } = self;
-        Call::new(&client, Commit { transaction, ttls, keep_lifetimes, fenced })
+        Call::write(&client, Commit { transaction, ttls, keep_lifetimes, fenced })
+            .pipelined()
+            .decode(transaction_reply)
+            .with_runner(run_commit)
     }
 
     fn step(mut self, step: Step) -> Self {
@@ -233,38 +238,46 @@ pub struct Commit {
     fenced: Option<Arc<FencedWrites>>,
 }
 
-impl Write for Commit {}
-
 impl Operation for Commit {
-    type Output = TransactionReply;
-    rpc!(
-        Write,
-        with others, store_service_client::StoreServiceClient.transaction(TransactionRequest)
-            -> TransactionResponse
-    );
+    type Rpc = store::Transaction;
 
-    fn request(&self, carried: Carried) -> v1::TransactionRequest {
-        let request = v1::TransactionRequest::from(self.transaction.clone());
-        v1::TransactionRequest { context: carried.context, ..request }
+    fn message(&self, carried: Carried) -> v1::TransactionRequest {
+        v1::TransactionRequest { context: carried.context, ..self.transaction.clone().into() }
     }
+}
 
-    fn read(&self, answer: v1::TransactionResponse) -> Result<TransactionReply, ConvertError> {
-        transaction_reply(answer)
-    }
-
-    fn run_call(call: Call<Self>) -> BoxFuture<'static, Result<Response<Self::Output>, Error>> {
-        let fenced = call.operation.fenced.clone().map(|it| (it, call.client.clone()));
-        let running = if call.operation.ttls.is_empty() && !call.operation.keep_lifetimes {
-            call.run()
-        } else {
-            let Self { transaction, ttls, keep_lifetimes, .. } = call.operation.clone();
-            let commit = CommitExpiring { transaction, ttls, keep_lifetimes };
-            call.step(Call::new(&call.client, commit)).run()
-        };
-        match fenced {
-            Some((writes, client)) => Box::pin(writes.track(client, running)),
-            None => running,
+impl Commit {
+    /// Returns the request to send instead, if some puts have a TTL or keep one.
+    fn expiring(&self) -> Option<expiry::Transaction> {
+        if self.ttls.is_empty() && !self.keep_lifetimes {
+            return None;
         }
+        let v1::TransactionRequest { preconditions, success, failure, guards, context } =
+            self.transaction.clone().into();
+        Some(expiry::Transaction(v1::ExpiringTransactionRequest {
+            preconditions,
+            success,
+            failure,
+            guards,
+            success_ttl_ms: self.ttls.success.clone(),
+            failure_ttl_ms: self.ttls.failure.clone(),
+            keep_lifetimes: self.keep_lifetimes,
+            context,
+        }))
+    }
+}
+
+fn run_commit(call: Call<Commit, TransactionReply>) -> Running<TransactionReply> {
+    let fenced = call.operation.fenced.clone().map(|writes| (writes, call.client.clone()));
+    let running = match call.operation.expiring() {
+        Some(request) => {
+            call.step(Call::write(&call.client, request).decode(transaction_reply)).run()
+        }
+        None => call.run(),
+    };
+    match fenced {
+        Some((writes, client)) => Box::pin(writes.track(client, running)),
+        None => running,
     }
 }
 

@@ -1,14 +1,16 @@
 //! Drains of all workers that have some labels, such as those of one machine.
 
-use std::collections::BTreeMap;
-
-use futures::future::BoxFuture;
 use quorate_core::Name;
-use quorate_proto::{ConvertError, convert, v1};
+use quorate_proto::{
+    ConvertError,
+    convert::{each, name},
+    rpc::worker,
+    v1,
+};
 
 use super::needs::owned_labels;
 use crate::{
-    call::{Call, Carried, Operation, Response, Write, rpc},
+    call::{Call, Running},
     client::Client,
     cluster::level,
     error::Error,
@@ -40,64 +42,33 @@ impl Client {
     pub fn drain_workers(
         &self,
         labels: impl IntoIterator<Item = (impl AsRef<str>, impl AsRef<str>)>,
-    ) -> Call<DrainWorkers> {
-        Call::new(self, DrainWorkers { labels: owned_labels(labels), undrain: false, force: false })
+    ) -> Call<worker::Drain, DrainedWorkers> {
+        let request = v1::DrainWorkerRequest { labels: owned_labels(labels), ..Default::default() };
+        Call::write(self, worker::Drain(request)).decode(drained).with_runner(run_by_labels)
     }
 
     /// Ends the drains of all running workers that have all of these labels.
     pub fn undrain_workers(
         &self,
         labels: impl IntoIterator<Item = (impl AsRef<str>, impl AsRef<str>)>,
-    ) -> Call<DrainWorkers> {
-        Call::new(self, DrainWorkers { labels: owned_labels(labels), undrain: true, force: false })
+    ) -> Call<worker::Drain, DrainedWorkers> {
+        let mut call = self.drain_workers(labels);
+        call.operation.0.undrain = true;
+        call
     }
 }
 
-/// Starts or ends the drains of the workers that have some labels.
-#[derive(Debug, Clone)]
-pub struct DrainWorkers {
-    labels: BTreeMap<String, String>,
-    undrain: bool,
-    force: bool,
+fn run_by_labels(call: Call<worker::Drain, DrainedWorkers>) -> Running<DrainedWorkers> {
+    if call.operation.0.labels.is_empty() {
+        return Box::pin(async { Err(Error::invalid("labels", "must not be empty")) });
+    }
+    level::run_with(Some("a drain by labels"), call)
 }
 
-impl Call<DrainWorkers> {
-    /// Also releases the partitions that fit on no other worker. They stay without an owner.
-    pub fn force(mut self) -> Self {
-        self.operation.force = true;
-        self
-    }
-}
-
-impl Write for DrainWorkers {}
-
-impl Operation for DrainWorkers {
-    type Output = DrainedWorkers;
-    rpc!(Write, worker_service_client::WorkerServiceClient.drain(DrainWorkerRequest) -> DrainWorkerResponse);
-
-    fn request(&self, carried: Carried) -> Self::Request {
-        v1::DrainWorkerRequest {
-            name: String::new(),
-            labels: self.labels.clone(),
-            undrain: self.undrain,
-            force: self.force,
-            context: carried.context,
-        }
-    }
-
-    fn run_call(call: Call<Self>) -> BoxFuture<'static, Result<Response<Self::Output>, Error>> {
-        if call.operation.labels.is_empty() {
-            return Box::pin(async { Err(Error::invalid("labels", "must not be empty")) });
-        }
-        level::run_with(Some("a drain by labels"), call)
-    }
-
-    fn read(&self, answer: Self::Answer) -> Result<Self::Output, ConvertError> {
-        let workers = answer.workers.iter().map(|name| convert::name(name, "workers"));
-        Ok(DrainedWorkers {
-            workers: workers.collect::<Result<_, _>>()?,
-            moving: answer.releasing,
-            without_room: answer.without_room,
-        })
-    }
+fn drained(response: v1::DrainWorkerResponse) -> Result<DrainedWorkers, ConvertError> {
+    Ok(DrainedWorkers {
+        workers: each(response.workers, "workers", |text| name(&text, ""))?,
+        moving: response.releasing,
+        without_room: response.without_room,
+    })
 }

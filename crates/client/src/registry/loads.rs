@@ -3,52 +3,39 @@
 use std::collections::BTreeMap;
 
 use quorate_core::{Name, Resources};
-use quorate_proto::{ConvertError, convert::record::resources, v1};
-
-use crate::{
-    call::{Call, Carried, Operation, Read, rpc},
-    client::Client,
+use quorate_proto::{
+    ConvertError,
+    convert::{record::resources, text_or_empty},
+    rpc::ownership,
+    v1,
 };
+
+use crate::{call::Call, client::Client};
 
 /// The load in parts per million and the usage, by partition or worker.
 pub type Observations = BTreeMap<String, (u64, Resources)>;
 
 /// Lists the observed loads of one network's partitions, or of all.
-pub fn partition_loads(client: &Client, network: Option<&Name>) -> Call<ListLoads> {
-    Call::new(client, ListLoads { network: network.cloned(), of_workers: false })
+pub fn partition_loads(
+    client: &Client,
+    network: Option<&Name>,
+) -> Call<ownership::Loads, Observations> {
+    let request = v1::ListLoadsRequest { network: text_or_empty(network), ..Default::default() };
+    Call::read(client, ownership::Loads(request))
+        .decode(|response| observations(response.partitions))
+        .in_pages()
 }
 
 /// Lists the sums of the observed loads of each worker's partitions.
-pub fn worker_loads(client: &Client) -> Call<ListLoads> {
-    Call::new(client, ListLoads { network: None, of_workers: true })
+pub fn worker_loads(client: &Client) -> Call<ownership::Loads, Observations> {
+    let request = v1::ListLoadsRequest { workers_only: true, ..Default::default() };
+    Call::read(client, ownership::Loads(request))
+        .decode(|response| observations(response.workers))
+        .in_pages()
 }
 
-/// Lists observed loads.
-#[derive(Debug, Clone)]
-pub struct ListLoads {
-    network: Option<Name>,
-    of_workers: bool,
-}
-
-impl Read for ListLoads {}
-
-impl Operation for ListLoads {
-    type Output = Observations;
-    rpc!(Read, in pages, ownership_service_client::OwnershipServiceClient.loads(ListLoadsRequest) -> ListLoadsResponse);
-
-    fn request(&self, carried: Carried) -> Self::Request {
-        let mut request = v1::ListLoadsRequest {
-            network: self.network.clone().map(String::from).unwrap_or_default(),
-            ..Default::default()
-        };
-        (request.workers_only, request.read) = (self.of_workers, Some(carried.read.into()));
-        request
-    }
-
-    fn read(&self, answer: Self::Answer) -> Result<Observations, ConvertError> {
-        let all = if self.of_workers { answer.workers } else { answer.partitions };
-        all.into_iter()
-            .map(|it| Ok((it.of, (it.load_ppm, resources(it.usage, "usage")?))))
-            .collect()
-    }
+fn observations(observed: Vec<v1::ObservedUsage>) -> Result<Observations, ConvertError> {
+    let read =
+        |one: v1::ObservedUsage| Ok((one.of, (one.load_ppm, resources(one.usage, "usage")?)));
+    observed.into_iter().map(read).collect()
 }

@@ -3,17 +3,21 @@
 use std::sync::Arc;
 
 use quorate_core::{
-    ApplyOutcome, Key, Kind, Name, Network, NetworkSpec, Partition, PartitionId, Record, Versioned,
+    ApplyOutcome, Key, Name, Network, NetworkSpec, Partition, PartitionId, Record, Versioned,
 };
 use quorate_proto::{
     ConvertError,
-    convert::{NetworkNumbers, network::apply_outcome, record::keyed_record},
-    v1,
+    convert::{
+        NetworkNumbers, Within as _, each, nested, network::apply_outcome, required, text_or_empty,
+    },
+    rpc::{network, partition},
+    sort_by_id, v1,
 };
 
 use crate::{
-    call::{Call, Carried, Operation, Read, Write, rpc},
+    call::{Call, ExtraHeader},
     client::Client,
+    keys::typed,
 };
 
 /// A stored partition with its id.
@@ -35,36 +39,53 @@ impl Client {
     /// # Ok(())
     /// # }
     /// ```
-    pub fn apply_network(&self, name: &Name, spec: NetworkSpec) -> Call<ApplyNetwork> {
-        Call::new(self, ApplyNetwork { name: name.clone(), spec: Arc::new(spec) })
+    pub fn apply_network(
+        &self,
+        name: &Name,
+        spec: NetworkSpec,
+    ) -> Call<network::Apply, AppliedNetwork> {
+        let spec = Some((&spec).into());
+        let request = v1::ApplyNetworkRequest { name: name.to_string(), spec, context: None };
+        Call::write(self, network::Apply(request)).long().decode(|response| {
+            let network = nested(response.network, "network")?;
+            Ok(AppliedNetwork { outcome: apply_outcome(response.outcome)?, network })
+        })
     }
 
     /// Returns one network. Fails with kind `NotFound` if it does not exist.
-    pub fn get_network(&self, name: &Name) -> Call<GetNetwork> {
-        Call::new(self, GetNetwork { name: name.clone() })
+    pub fn get_network(&self, name: &Name) -> Call<network::Get, FoundNetwork> {
+        let request = v1::GetNetworkRequest { name: name.to_string(), read: None };
+        Call::read(self, network::Get(request))
+            .with_header(ExtraHeader::Level)
+            .decode(found_network)
     }
 
     /// Lists the summaries of all networks, sorted by name.
-    pub fn list_networks(&self) -> Call<ListNetworks> {
-        Call::new(self, ListNetworks)
+    pub fn list_networks(&self) -> Call<network::List, Vec<NetworkNumbers>> {
+        Call::read(self, network::List(Default::default()))
+            .decode(|response| each(response.networks, "networks", TryInto::try_into))
+            .in_pages()
     }
 
     /// Deletes a network with its options, its partitions and their connections, at one revision.
-    pub fn delete_network(&self, name: &Name) -> Call<DeleteNetwork> {
-        Call::new(self, DeleteNetwork { name: name.clone() })
+    pub fn delete_network(&self, name: &Name) -> Call<network::Delete, DeletedNetwork> {
+        let request = v1::DeleteNetworkRequest { name: name.to_string(), context: None };
+        Call::write(self, network::Delete(request)).decode(|response| {
+            Ok(DeletedNetwork {
+                partitions: response.partitions,
+                connections: response.connections,
+            })
+        })
     }
 
     /// Lists the partitions of one network, or of all networks, sorted by network and number.
-    pub fn list_partitions(&self, network: Option<&Name>) -> Call<ListPartitions> {
-        Call::new(self, ListPartitions { network: network.cloned() })
+    pub fn list_partitions(
+        &self,
+        network: Option<&Name>,
+    ) -> Call<partition::List, Vec<FoundPartition>> {
+        let request = v1::ListPartitionsRequest { network: text_or_empty(network), read: None };
+        Call::read(self, partition::List(request)).decode(found_partitions).in_pages()
     }
-}
-
-/// Creates or updates a network.
-#[derive(Debug, Clone)]
-pub struct ApplyNetwork {
-    name: Name,
-    spec: Arc<NetworkSpec>,
 }
 
 /// The result of applying a network.
@@ -76,34 +97,6 @@ pub struct AppliedNetwork {
     pub network: NetworkNumbers,
 }
 
-impl Write for ApplyNetwork {}
-
-impl Operation for ApplyNetwork {
-    type Output = AppliedNetwork;
-    const IS_LONG: bool = true;
-    rpc!(
-        Write,
-        network_service_client::NetworkServiceClient.apply(ApplyNetworkRequest)
-            -> ApplyNetworkResponse
-    );
-
-    fn request(&self, carried: Carried) -> v1::ApplyNetworkRequest {
-        let (name, spec) = (self.name.as_str().to_owned(), self.spec.as_ref().into());
-        v1::ApplyNetworkRequest { name, spec: Some(spec), context: carried.context }
-    }
-
-    fn read(&self, answer: v1::ApplyNetworkResponse) -> Result<AppliedNetwork, ConvertError> {
-        let network = numbers(answer.network, "network")?;
-        Ok(AppliedNetwork { outcome: apply_outcome(answer.outcome)?, network })
-    }
-}
-
-/// Reads one network.
-#[derive(Debug, Clone)]
-pub struct GetNetwork {
-    name: Name,
-}
-
 /// A stored network with its summary.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FoundNetwork {
@@ -111,68 +104,6 @@ pub struct FoundNetwork {
     pub numbers: NetworkNumbers,
     /// The stored record.
     pub network: Versioned<Arc<Network>>,
-}
-
-impl Read for GetNetwork {}
-
-impl Operation for GetNetwork {
-    type Output = FoundNetwork;
-    const HAS_LEVEL_HEADER: bool = true;
-    rpc!(
-        Read,
-        network_service_client::NetworkServiceClient.get(GetNetworkRequest) -> GetNetworkResponse
-    );
-
-    fn request(&self, carried: Carried) -> v1::GetNetworkRequest {
-        v1::GetNetworkRequest {
-            name: self.name.as_str().to_owned(),
-            read: Some(carried.read.into()),
-        }
-    }
-
-    fn read(&self, answer: v1::GetNetworkResponse) -> Result<FoundNetwork, ConvertError> {
-        let record = required(answer.network, "network")?;
-        let (_, record) = keyed_record(record).map_err(|error| error.within("network"))?;
-        let network = versioned(&record, |record| match record {
-            Record::Network(network) => Some(network.clone()),
-            _ => None,
-        });
-        Ok(FoundNetwork {
-            numbers: numbers(answer.summary, "summary")?,
-            network: required(network, "network.value")?,
-        })
-    }
-}
-
-/// Lists networks.
-#[derive(Debug, Clone)]
-pub struct ListNetworks;
-
-impl Read for ListNetworks {}
-
-impl Operation for ListNetworks {
-    type Output = Vec<NetworkNumbers>;
-    rpc!(
-        Read,
-        in pages,
-        network_service_client::NetworkServiceClient.list(ListNetworksRequest)
-            -> ListNetworksResponse
-    );
-
-    fn request(&self, carried: Carried) -> v1::ListNetworksRequest {
-        v1::ListNetworksRequest { read: Some(carried.read.into()) }
-    }
-
-    fn read(&self, answer: v1::ListNetworksResponse) -> Result<Self::Output, ConvertError> {
-        let networks = answer.networks.into_iter().map(NetworkNumbers::try_from);
-        networks.collect::<Result<_, _>>().map_err(|error| error.within("networks"))
-    }
-}
-
-/// Deletes a network.
-#[derive(Debug, Clone)]
-pub struct DeleteNetwork {
-    name: Name,
 }
 
 /// Counts of the records deleted with a network.
@@ -184,94 +115,23 @@ pub struct DeletedNetwork {
     pub connections: u32,
 }
 
-impl Write for DeleteNetwork {}
-
-impl Operation for DeleteNetwork {
-    type Output = DeletedNetwork;
-    rpc!(
-        Write,
-        network_service_client::NetworkServiceClient.delete(DeleteNetworkRequest)
-            -> DeleteNetworkResponse
-    );
-
-    fn request(&self, carried: Carried) -> v1::DeleteNetworkRequest {
-        let name = self.name.as_str().to_owned();
-        v1::DeleteNetworkRequest { name, context: carried.context }
-    }
-
-    fn read(&self, answer: v1::DeleteNetworkResponse) -> Result<DeletedNetwork, ConvertError> {
-        let v1::DeleteNetworkResponse { partitions, connections, .. } = answer;
-        Ok(DeletedNetwork { partitions, connections })
-    }
-}
-
-/// Lists partitions.
-#[derive(Debug, Clone)]
-pub struct ListPartitions {
-    network: Option<Name>,
-}
-
-impl Read for ListPartitions {}
-
-impl Operation for ListPartitions {
-    type Output = Vec<FoundPartition>;
-    rpc!(
-        Read,
-        in pages,
-        partition_service_client::PartitionServiceClient.list(ListPartitionsRequest)
-            -> ListPartitionsResponse
-    );
-
-    fn request(&self, carried: Carried) -> v1::ListPartitionsRequest {
-        let network = self.network.clone().map(String::from).unwrap_or_default();
-        v1::ListPartitionsRequest { network, read: Some(carried.read.into()) }
-    }
-
-    fn read(&self, answer: v1::ListPartitionsResponse) -> Result<Self::Output, ConvertError> {
-        listed(answer.partitions, "partitions", partition)
-    }
-}
-
 /// Extracts the partition from a record returned by a range read or a watch. Returns `None` for
 /// other record kinds.
 #[must_use]
 pub fn partition(key: &Key, record: &Versioned<Record>) -> Option<FoundPartition> {
-    let id = key.as_partition()?;
-    let found = versioned(record, |record| match record {
-        Record::Partition(partition) if key.kind == Kind::Partition => Some(partition.clone()),
-        _ => None,
-    })?;
-    Some((id, found))
+    typed::of::<Partition>(key, record)
 }
 
-fn versioned<T>(
-    record: &Versioned<Record>,
-    select: impl Fn(&Record) -> Option<T>,
-) -> Option<Versioned<T>> {
-    let Versioned { created, modified, version, value } = record;
-    let (created, modified, version) = (*created, *modified, *version);
-    Some(Versioned { created, modified, version, value: select(value)? })
+fn found_network(response: v1::GetNetworkResponse) -> Result<FoundNetwork, ConvertError> {
+    let record = required(response.network, "network")?;
+    let (_, network) = typed::decode::<Network>(record).within("network")?;
+    Ok(FoundNetwork { numbers: nested(response.summary, "summary")?, network })
 }
 
-fn listed<T>(
-    records: Vec<v1::Record>,
-    field: &str,
-    select: impl Fn(&Key, &Versioned<Record>) -> Option<T>,
-) -> Result<Vec<T>, ConvertError> {
-    let read = |record| {
-        let (key, record) = keyed_record(record).map_err(|error| error.within(field))?;
-        select(&key, &record).ok_or_else(|| ConvertError::new(field, "unexpected record kind"))
-    };
-    records.into_iter().map(read).collect()
-}
-
-pub(crate) fn numbers(
-    summary: Option<v1::NetworkSummary>,
-    field: &str,
-) -> Result<NetworkNumbers, ConvertError> {
-    required(summary, field)?.try_into().map_err(|error: ConvertError| error.within(field))
-}
-
-fn required<T>(value: Option<T>, field: &str) -> Result<T, ConvertError> {
-    value.ok_or_else(|| ConvertError::new(field, "required"))
+fn found_partitions(
+    mut response: v1::ListPartitionsResponse,
+) -> Result<Vec<FoundPartition>, ConvertError> {
+    // Pages are in key order.
+    sort_by_id(&mut response.partitions, Key::as_partition);
+    each(response.partitions, "partitions", typed::decode::<Partition>)
 }

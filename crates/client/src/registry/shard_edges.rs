@@ -1,11 +1,8 @@
 //! Which shards send to which: connecting and disconnecting sets and single shards.
 
-use quorate_proto::{ConvertError, v1};
+use quorate_proto::{rpc::partition, v1};
 
-use crate::{
-    call::{Call, Carried, Operation, Write, rpc},
-    client::Client,
-};
+use crate::{call::Call, client::Client};
 
 impl Client {
     /// Records that `from` sends to `to`, and returns whether that is new. Each is a set such as `ingest`, or one shard such as
@@ -19,66 +16,19 @@ impl Client {
     /// # Ok(())
     /// # }
     /// ```
-    pub fn connect_shards(&self, from: &str, to: &str) -> Call<ConnectShards> {
-        Call::new(self, ConnectShards(Edge { from: from.to_owned(), to: to.to_owned() }))
+    pub fn connect_shards(&self, from: &str, to: &str) -> Call<partition::ConnectShards, bool> {
+        let request = v1::ConnectShardsRequest { from: from.into(), to: to.into(), context: None };
+        Call::write(self, partition::ConnectShards(request)).decode(|response| Ok(response.changed))
     }
 
     /// Removes what [`Client::connect_shards`] has recorded for the same two ends. Returns whether there was such a record.
-    pub fn disconnect_shards(&self, from: &str, to: &str) -> Call<DisconnectShards> {
-        Call::new(self, DisconnectShards(Edge { from: from.to_owned(), to: to.to_owned() }))
-    }
-}
-
-#[derive(Debug, Clone)]
-struct Edge {
-    from: String,
-    to: String,
-}
-
-impl Edge {
-    fn request(&self, carried: Carried) -> v1::ConnectShardsRequest {
-        v1::ConnectShardsRequest {
-            from: self.from.clone(),
-            to: self.to.clone(),
-            context: carried.context,
-        }
-    }
-}
-
-/// Connects sets or shards.
-#[derive(Debug, Clone)]
-pub struct ConnectShards(Edge);
-
-impl Write for ConnectShards {}
-
-impl Operation for ConnectShards {
-    type Output = bool;
-    rpc!(Write, partition_service_client::PartitionServiceClient.connect_shards(ConnectShardsRequest) -> ConnectShardsResponse);
-
-    fn request(&self, carried: Carried) -> Self::Request {
-        self.0.request(carried)
-    }
-
-    fn read(&self, answer: Self::Answer) -> Result<bool, ConvertError> {
-        Ok(answer.changed)
-    }
-}
-
-/// Disconnects sets or shards.
-#[derive(Debug, Clone)]
-pub struct DisconnectShards(Edge);
-
-impl Write for DisconnectShards {}
-
-impl Operation for DisconnectShards {
-    type Output = bool;
-    rpc!(Write, partition_service_client::PartitionServiceClient.disconnect_shards(ConnectShardsRequest) -> ConnectShardsResponse);
-
-    fn request(&self, carried: Carried) -> Self::Request {
-        self.0.request(carried)
-    }
-
-    fn read(&self, answer: Self::Answer) -> Result<bool, ConvertError> {
-        Ok(answer.changed)
+    pub fn disconnect_shards(
+        &self,
+        from: &str,
+        to: &str,
+    ) -> Call<partition::DisconnectShards, bool> {
+        let request = v1::ConnectShardsRequest { from: from.into(), to: to.into(), context: None };
+        Call::write(self, partition::DisconnectShards(request))
+            .decode(|response| Ok(response.changed))
     }
 }

@@ -1,15 +1,12 @@
 //! The shards of a named set: adding them, removing them, and making them equal to a list.
 
-use std::sync::Arc;
+use std::time::Duration;
 
 use quorate_core::Name;
-use quorate_proto::{ConvertError, v1};
+use quorate_proto::{ConvertError, rpc::partition, v1};
 
-use super::needs::{Needs, owned_labels};
-use crate::{
-    call::{Call, Carried, Operation, Write, rpc},
-    client::Client,
-};
+use super::needs::{owned_amounts, owned_labels};
+use crate::{call::Call, client::Client};
 
 /// A call gets the client's timeout once more for each this many names.
 const NAMES_PER_TIMEOUT: usize = 10_000;
@@ -39,12 +36,11 @@ impl Client {
         &self,
         set: &Name,
         names: impl IntoIterator<Item = impl AsRef<str>>,
-    ) -> Call<AddShards> {
-        List::new(set, names).call(self, |list| AddShards {
-            list,
-            needs: Needs::default(),
-            resets_needs: false,
-        })
+    ) -> Call<partition::AddShards, ChangedShards> {
+        let names = owned_names(names);
+        let timeout = timeout_for(self, &names);
+        let request = v1::AddShardsRequest { name: set.to_string(), names, ..Default::default() };
+        Call::write(self, partition::AddShards(request)).decode(changed).timeout(timeout)
     }
 
     /// Removes shards from a named set, and skips those that it does not have. Their owners are asked to save and release
@@ -53,8 +49,11 @@ impl Client {
         &self,
         set: &Name,
         names: impl IntoIterator<Item = impl AsRef<str>>,
-    ) -> Call<RemoveShards> {
-        List::new(set, names).call(self, |list| RemoveShards { list })
+    ) -> Call<partition::RemoveShards, ChangedShards> {
+        let names = owned_names(names);
+        let timeout = timeout_for(self, &names);
+        let request = v1::RemoveShardsRequest { name: set.to_string(), names, context: None };
+        Call::write(self, partition::RemoveShards(request)).decode(changed).timeout(timeout)
     }
 
     /// Removes and adds shards until a named set has exactly these. Fails with `PRECONDITION_FAILED` and the field `force` if the
@@ -64,18 +63,21 @@ impl Client {
         &self,
         set: &Name,
         names: impl IntoIterator<Item = impl AsRef<str>>,
-    ) -> Call<SyncShards> {
-        List::new(set, names).call(self, |list| SyncShards { list, dry_run: false, force: false })
+    ) -> Call<partition::SyncShards, ChangedShards> {
+        let names = owned_names(names);
+        let timeout = timeout_for(self, &names);
+        let request = v1::SyncShardsRequest { name: set.to_string(), names, ..Default::default() };
+        Call::write(self, partition::SyncShards(request)).decode(changed).timeout(timeout)
     }
 }
 
-impl Call<AddShards> {
+impl Call<partition::AddShards, ChangedShards> {
     /// Sets what these shards need, where that differs from their set. 0 means none of that resource.
     ///
     /// With this or `requires`, the call also replaces the own needs and labels of the shards that exist. Their owners are then
     /// asked to release them.
     pub fn needs(mut self, amounts: impl IntoIterator<Item = (impl AsRef<str>, u64)>) -> Self {
-        self.operation.needs.add_amounts(amounts);
+        self.operation.0.needs.extend(owned_amounts(amounts));
         self
     }
 
@@ -85,138 +87,41 @@ impl Call<AddShards> {
         mut self,
         labels: impl IntoIterator<Item = (impl AsRef<str>, impl AsRef<str>)>,
     ) -> Self {
-        self.operation.needs.labels.extend(owned_labels(labels));
+        self.operation.0.requires.extend(owned_labels(labels));
         self
     }
 
     /// Drops the own needs and labels of the shards that exist, so that those of the set apply.
     pub fn reset_needs(mut self) -> Self {
-        self.operation.resets_needs = true;
+        self.operation.0.reset_needs = true;
         self
     }
 }
 
-impl Call<SyncShards> {
+impl Call<partition::SyncShards, ChangedShards> {
     /// Only checks the list, and returns what would change.
     pub fn dry_run(mut self) -> Self {
-        self.operation.dry_run = true;
+        self.operation.0.dry_run = true;
         self
     }
 
     /// Accepts an empty list, and the removal of more than half of the set's shards.
     pub fn force(mut self) -> Self {
-        self.operation.force = true;
+        self.operation.0.force = true;
         self
     }
 }
 
-#[derive(Debug, Clone)]
-struct List {
-    set: Name,
-    names: Arc<[String]>,
+fn owned_names(names: impl IntoIterator<Item = impl AsRef<str>>) -> Vec<String> {
+    names.into_iter().map(|name| name.as_ref().to_owned()).collect()
 }
 
-impl List {
-    fn new(set: &Name, names: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
-        let names = names.into_iter().map(|name| name.as_ref().to_owned()).collect();
-        Self { set: set.clone(), names }
-    }
-
-    fn call<O: Operation>(self, client: &Client, operation: impl FnOnce(Self) -> O) -> Call<O> {
-        let timeouts = u32::try_from(1 + self.names.len() / NAMES_PER_TIMEOUT).unwrap_or(u32::MAX);
-        Call::new(client, operation(self)).timeout(client.config().timeout.saturating_mul(timeouts))
-    }
+fn timeout_for(client: &Client, names: &[String]) -> Duration {
+    let timeouts = u32::try_from(1 + names.len() / NAMES_PER_TIMEOUT).unwrap_or(u32::MAX);
+    client.config().timeout.saturating_mul(timeouts)
 }
 
-/// Adds shards to a named set.
-#[derive(Debug, Clone)]
-pub struct AddShards {
-    list: List,
-    needs: Needs,
-    resets_needs: bool,
-}
-
-impl Write for AddShards {}
-
-impl Operation for AddShards {
-    type Output = ChangedShards;
-    rpc!(Write, partition_service_client::PartitionServiceClient.add_shards(AddShardsRequest) -> ChangeShardsResponse);
-
-    fn request(&self, carried: Carried) -> Self::Request {
-        v1::AddShardsRequest {
-            name: self.list.set.to_string(),
-            names: self.list.names.to_vec(),
-            needs: self.needs.amounts.clone(),
-            requires: self.needs.labels.clone(),
-            reset_needs: self.resets_needs,
-            context: carried.context,
-        }
-    }
-
-    fn read(&self, answer: Self::Answer) -> Result<Self::Output, ConvertError> {
-        Ok(changed(answer))
-    }
-}
-
-/// Removes shards from a named set.
-#[derive(Debug, Clone)]
-pub struct RemoveShards {
-    list: List,
-}
-
-impl Write for RemoveShards {}
-
-impl Operation for RemoveShards {
-    type Output = ChangedShards;
-    rpc!(Write, partition_service_client::PartitionServiceClient.remove_shards(RemoveShardsRequest) -> ChangeShardsResponse);
-
-    fn request(&self, carried: Carried) -> Self::Request {
-        v1::RemoveShardsRequest {
-            name: self.list.set.to_string(),
-            names: self.list.names.to_vec(),
-            context: carried.context,
-        }
-    }
-
-    fn read(&self, answer: Self::Answer) -> Result<Self::Output, ConvertError> {
-        Ok(changed(answer))
-    }
-}
-
-/// Makes a named set equal to a list.
-#[derive(Debug, Clone)]
-pub struct SyncShards {
-    list: List,
-    dry_run: bool,
-    force: bool,
-}
-
-impl Write for SyncShards {}
-
-impl Operation for SyncShards {
-    type Output = ChangedShards;
-    rpc!(Write, partition_service_client::PartitionServiceClient.sync_shards(SyncShardsRequest) -> ChangeShardsResponse);
-
-    fn request(&self, carried: Carried) -> Self::Request {
-        v1::SyncShardsRequest {
-            name: self.list.set.to_string(),
-            names: self.list.names.to_vec(),
-            dry_run: self.dry_run,
-            force: self.force,
-            context: carried.context,
-        }
-    }
-
-    fn read(&self, answer: Self::Answer) -> Result<Self::Output, ConvertError> {
-        Ok(changed(answer))
-    }
-}
-
-fn changed(answer: v1::ChangeShardsResponse) -> ChangedShards {
-    ChangedShards {
-        added: answer.added,
-        removed: answer.removed,
-        updated: answer.updated,
-        count: answer.count,
-    }
+fn changed(response: v1::ChangeShardsResponse) -> Result<ChangedShards, ConvertError> {
+    let v1::ChangeShardsResponse { added, removed, updated, count, .. } = response;
+    Ok(ChangedShards { added, removed, updated, count })
 }

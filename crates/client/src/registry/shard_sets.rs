@@ -1,21 +1,26 @@
 //! Shard sets as objects: creating, inspecting, changing and deleting them.
 
-use futures::{TryFutureExt as _, future::BoxFuture};
+use futures::TryFutureExt as _;
 use quorate_core::Name;
 pub use quorate_core::ShardSetOptions;
-use quorate_proto::{ConvertError, convert, v1};
-
-use super::needs::{Needs, owned_labels};
-pub use super::{
-    shard_edges::{ConnectShards, DisconnectShards},
-    shard_names::{AddShards, ChangedShards, RemoveShards, SyncShards},
+use quorate_proto::{
+    ConvertError,
+    convert::{self, name_or_empty, needs::amounts},
+    rpc::partition,
+    v1,
 };
+
+use super::needs::{owned_amounts, owned_labels};
+pub use super::shard_names::ChangedShards;
 use crate::{
-    call::{Call, Carried, Operation, Read, Response, Write, rpc},
+    call::{Call, Running},
     client::Client,
     cluster::level,
     error::Error,
 };
+
+/// What a request needs of the cluster if it names resources, labels, a pool or a tenant.
+const WITH_NEEDS: &str = "a shard set with needs";
 
 /// A shard set, with its shards counted by their state.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -68,9 +73,20 @@ impl Client {
         name: &Name,
         count: u32,
         options: ShardSetOptions,
-    ) -> Call<CreateShardSet> {
-        let needs = Needs::of(&options);
-        Call::new(self, CreateShardSet { name: name.clone(), count: Some(count), options, needs })
+    ) -> Call<partition::CreateShardSet, ChangedShardSet> {
+        let request = v1::CreateShardSetRequest {
+            name: name.to_string(),
+            count,
+            options: Some((&options).into()),
+            needs: amounts(&options.needs),
+            requires: options.requires,
+            pool: name_or_empty(options.pool.as_ref()),
+            tenant: name_or_empty(options.tenant.as_ref()),
+            ..Default::default()
+        };
+        Call::repeatable(self, partition::CreateShardSet(request))
+            .decode(changed)
+            .with_runner(run_create)
     }
 
     /// Creates an empty set whose shards are [added by name](Client::add_shards), unless it exists. Fails like
@@ -89,45 +105,74 @@ impl Client {
         &self,
         name: &Name,
         options: ShardSetOptions,
-    ) -> Call<CreateShardSet> {
-        let needs = Needs::of(&options);
-        Call::new(self, CreateShardSet { name: name.clone(), count: None, options, needs })
+    ) -> Call<partition::CreateShardSet, ChangedShardSet> {
+        let mut call = self.create_shard_set(name, 0, options);
+        call.operation.0.named = true;
+        call
     }
 
     /// Returns one shard set. Fails with `NotFound` if it does not exist. [`Client::list_routes`] has its owners.
-    pub fn get_shard_set(&self, name: &Name) -> Call<GetShardSet> {
-        Call::new(self, GetShardSet { name: name.clone(), without_states: false })
+    pub fn get_shard_set(&self, name: &Name) -> Call<partition::GetShardSet, ShardSetSummary> {
+        let request = v1::GetShardSetRequest { name: name.to_string(), ..Default::default() };
+        Call::read(self, partition::GetShardSet(request))
+            .decode(|response| summary(response.shard_set.unwrap_or_default()))
     }
 
     /// Returns the shard sets that the caller may read, sorted by name.
-    pub fn list_shard_sets(&self) -> Call<ListShardSets> {
-        Call::new(self, ListShardSets(()))
+    pub fn list_shard_sets(&self) -> Call<partition::ListShardSets, Vec<ShardSetSummary>> {
+        Call::read(self, partition::ListShardSets(Default::default()))
+            .decode(|response| response.shard_sets.into_iter().map(summary).collect())
+            .in_pages()
     }
 
     /// Changes the given options and needs of a shard set, and keeps the others. Owners whose resources no longer match are asked
     /// to release their shards, a few at a time.
-    pub fn update_shard_set(&self, name: &Name, options: ShardSetOptions) -> Call<UpdateShardSet> {
-        let needs = Needs::of(&options);
-        Call::new(self, UpdateShardSet { name: name.clone(), options, needs })
+    pub fn update_shard_set(
+        &self,
+        name: &Name,
+        options: ShardSetOptions,
+    ) -> Call<partition::UpdateShardSet, ChangedShardSet> {
+        let request = v1::UpdateShardSetRequest {
+            name: name.to_string(),
+            options: Some((&options).into()),
+            needs: amounts(&options.needs),
+            requires: options.requires,
+            pool: options.pool.map(String::from).or(options.drops_pool.then(String::new)),
+            tenant: name_or_empty(options.tenant.as_ref()),
+            ..Default::default()
+        };
+        Call::write(self, partition::UpdateShardSet(request))
+            .decode(changed)
+            .with_runner(run_update)
     }
 
     /// Starts to grow a shard set to a multiple of its count. That cannot be undone. It is complete once no shard is
     /// [splitting](ShardSetSummary::splitting), and is refused unless all running workers are resizable.
-    pub fn resize_shard_set(&self, name: &Name, count: u32) -> Call<ResizeShardSet> {
-        Call::new(self, ResizeShardSet { name: name.clone(), count, dry_run: false })
+    pub fn resize_shard_set(
+        &self,
+        name: &Name,
+        count: u32,
+    ) -> Call<partition::ResizeShardSet, ChangedShardSet> {
+        let request =
+            v1::ResizeShardSetRequest { name: name.to_string(), count, ..Default::default() };
+        Call::repeatable(self, partition::ResizeShardSet(request)).decode(changed)
     }
 
     /// Deletes a shard set. It is refused while the set has running workers. The keys that they have written stay.
-    pub fn delete_shard_set(&self, name: &Name) -> Call<DeleteShardSet> {
-        Call::new(self, DeleteShardSet { name: name.clone(), force: false })
+    pub fn delete_shard_set(
+        &self,
+        name: &Name,
+    ) -> Call<partition::DeleteShardSet, ChangedShardSet> {
+        let request = v1::DeleteShardSetRequest { name: name.to_string(), ..Default::default() };
+        Call::write(self, partition::DeleteShardSet(request)).decode(changed)
     }
 }
 
-impl Call<CreateShardSet> {
+impl Call<partition::CreateShardSet, ChangedShardSet> {
     /// Sets what each shard needs. A shard is assigned only together with these resources. They come from the set's pool if that has
     /// them, and otherwise from the shard's worker.
     pub fn needs(mut self, amounts: impl IntoIterator<Item = (impl AsRef<str>, u64)>) -> Self {
-        self.operation.needs.add_amounts(amounts);
+        self.operation.0.needs.extend(owned_amounts(amounts));
         self
     }
 
@@ -136,27 +181,27 @@ impl Call<CreateShardSet> {
         mut self,
         labels: impl IntoIterator<Item = (impl AsRef<str>, impl AsRef<str>)>,
     ) -> Self {
-        self.operation.needs.labels.extend(owned_labels(labels));
+        self.operation.0.requires.extend(owned_labels(labels));
         self
     }
 
     /// Names the pool that provides the needs.
     pub fn pool(mut self, pool: impl AsRef<str>) -> Self {
-        self.operation.needs.pool = Some(pool.as_ref().to_owned());
+        self.operation.0.pool = pool.as_ref().to_owned();
         self
     }
 
     /// Names the pool's tenant that is charged. Only a pool without tenants needs none.
     pub fn tenant(mut self, tenant: impl AsRef<str>) -> Self {
-        self.operation.needs.tenant = tenant.as_ref().to_owned();
+        self.operation.0.tenant = tenant.as_ref().to_owned();
         self
     }
 }
 
-impl Call<UpdateShardSet> {
+impl Call<partition::UpdateShardSet, ChangedShardSet> {
     /// Changes how much of these resources each shard needs. 0 removes a need.
     pub fn needs(mut self, amounts: impl IntoIterator<Item = (impl AsRef<str>, u64)>) -> Self {
-        self.operation.needs.add_amounts(amounts);
+        self.operation.0.needs.extend(owned_amounts(amounts));
         self
     }
 
@@ -165,231 +210,71 @@ impl Call<UpdateShardSet> {
         mut self,
         labels: impl IntoIterator<Item = (impl AsRef<str>, impl AsRef<str>)>,
     ) -> Self {
-        self.operation.needs.labels.extend(owned_labels(labels));
+        self.operation.0.requires.extend(owned_labels(labels));
         self
     }
 
     /// Changes the pool that provides the needs. An empty name means none.
     pub fn pool(mut self, pool: impl AsRef<str>) -> Self {
-        self.operation.needs.pool = Some(pool.as_ref().to_owned());
+        self.operation.0.pool = Some(pool.as_ref().to_owned());
         self
     }
 
     /// Changes the pool's tenant that is charged.
     pub fn tenant(mut self, tenant: impl AsRef<str>) -> Self {
-        self.operation.needs.tenant = tenant.as_ref().to_owned();
+        self.operation.0.tenant = tenant.as_ref().to_owned();
         self
     }
 }
 
-impl Call<GetShardSet> {
+impl Call<partition::GetShardSet, ShardSetSummary> {
     /// Does not count the shards by their state, so that the cost does not grow with the set. Those counts may then be 0.
     pub fn without_states(mut self) -> Self {
-        self.operation.without_states = true;
+        self.operation.0.without_states = true;
         self
     }
 }
 
-impl Call<ResizeShardSet> {
+impl Call<partition::ResizeShardSet, ChangedShardSet> {
     /// Only checks the resize, and returns the set as it would be when the resize begins.
     pub fn dry_run(mut self) -> Self {
-        self.operation.dry_run = true;
+        self.operation.0.dry_run = true;
         self
     }
 }
 
-impl Call<DeleteShardSet> {
+impl Call<partition::DeleteShardSet, ChangedShardSet> {
     /// Deletes the set although it has running workers. They lose what they have not saved.
     pub fn force(mut self) -> Self {
-        self.operation.force = true;
+        self.operation.0.force = true;
         self
     }
 }
 
-/// Creates a shard set.
-#[derive(Debug, Clone)]
-pub struct CreateShardSet {
-    name: Name,
-    /// `None` for a named set.
-    count: Option<u32>,
-    options: ShardSetOptions,
-    needs: Needs,
+fn run_create(call: Call<partition::CreateShardSet, ChangedShardSet>) -> Running<ChangedShardSet> {
+    let v1::CreateShardSetRequest { needs, requires, pool, tenant, named, .. } = &call.operation.0;
+    let is_plain = needs.is_empty() && requires.is_empty() && pool.is_empty() && tenant.is_empty();
+    let is_named = *named;
+    let created = level::run_with((!is_plain).then_some(WITH_NEEDS), call);
+
+    // A coordinator of 0.6.0 drops the field `named`, and refuses the count.
+    Box::pin(created.map_err(move |error| match error.field() {
+        "count" if is_named => Error::level_too_low(
+            "named shard sets need version 0.7.0 or later: upgrade the coordinators".to_owned(),
+        ),
+        _ => error,
+    }))
 }
 
-impl Write for CreateShardSet {}
-
-impl Operation for CreateShardSet {
-    type Output = ChangedShardSet;
-    rpc!(Repeatable, partition_service_client::PartitionServiceClient.create_shard_set(CreateShardSetRequest) -> ChangeShardSetResponse);
-
-    fn request(&self, carried: Carried) -> Self::Request {
-        v1::CreateShardSetRequest {
-            name: self.name.to_string(),
-            count: self.count.unwrap_or(0),
-            named: self.count.is_none(),
-            needs: self.needs.amounts.clone(),
-            requires: self.needs.labels.clone(),
-            pool: self.needs.pool.clone().unwrap_or_default(),
-            tenant: self.needs.tenant.clone(),
-            options: Some((&self.options).into()),
-            context: carried.context,
-        }
-    }
-
-    fn run_call(call: Call<Self>) -> BoxFuture<'static, Result<Response<Self::Output>, Error>> {
-        let is_named = call.operation.count.is_none();
-        let created = level::run_with(call.operation.needs.feature(), call);
-        // A coordinator of 0.6.0 drops the field `named`, and refuses the count.
-        Box::pin(created.map_err(move |error| match error.field() {
-            "count" if is_named => Error::level_too_low(
-                "named shard sets need version 0.7.0 or later: upgrade the coordinators".to_owned(),
-            ),
-            _ => error,
-        }))
-    }
-
-    fn read(&self, answer: Self::Answer) -> Result<Self::Output, ConvertError> {
-        changed(answer)
-    }
+fn run_update(call: Call<partition::UpdateShardSet, ChangedShardSet>) -> Running<ChangedShardSet> {
+    let v1::UpdateShardSetRequest { needs, requires, pool, tenant, .. } = &call.operation.0;
+    let is_plain = needs.is_empty() && requires.is_empty() && pool.is_none() && tenant.is_empty();
+    level::run_with((!is_plain).then_some(WITH_NEEDS), call)
 }
 
-/// Reads a shard set.
-#[derive(Debug, Clone)]
-pub struct GetShardSet {
-    name: Name,
-    without_states: bool,
-}
-
-impl Read for GetShardSet {}
-
-impl Operation for GetShardSet {
-    type Output = ShardSetSummary;
-    rpc!(Read, partition_service_client::PartitionServiceClient.get_shard_set(GetShardSetRequest) -> GetShardSetResponse);
-
-    fn request(&self, carried: Carried) -> Self::Request {
-        v1::GetShardSetRequest {
-            name: self.name.to_string(),
-            without_states: self.without_states,
-            read: Some(carried.read.into()),
-        }
-    }
-
-    fn read(&self, answer: Self::Answer) -> Result<Self::Output, ConvertError> {
-        summary(answer.shard_set.unwrap_or_default())
-    }
-}
-
-/// Lists shard sets.
-#[derive(Debug, Clone)]
-pub struct ListShardSets(());
-
-impl Read for ListShardSets {}
-
-impl Operation for ListShardSets {
-    type Output = Vec<ShardSetSummary>;
-    rpc!(Read, in pages, partition_service_client::PartitionServiceClient.list_shard_sets(ListShardSetsRequest) -> ListShardSetsResponse);
-
-    fn request(&self, carried: Carried) -> Self::Request {
-        v1::ListShardSetsRequest { read: Some(carried.read.into()) }
-    }
-
-    fn read(&self, answer: Self::Answer) -> Result<Self::Output, ConvertError> {
-        answer.shard_sets.into_iter().map(summary).collect()
-    }
-}
-
-/// Changes options of a shard set.
-#[derive(Debug, Clone)]
-pub struct UpdateShardSet {
-    name: Name,
-    options: ShardSetOptions,
-    needs: Needs,
-}
-
-impl Write for UpdateShardSet {}
-
-impl Operation for UpdateShardSet {
-    type Output = ChangedShardSet;
-    rpc!(Write, partition_service_client::PartitionServiceClient.update_shard_set(UpdateShardSetRequest) -> ChangeShardSetResponse);
-
-    fn request(&self, carried: Carried) -> Self::Request {
-        v1::UpdateShardSetRequest {
-            name: self.name.to_string(),
-            options: Some((&self.options).into()),
-            needs: self.needs.amounts.clone(),
-            requires: self.needs.labels.clone(),
-            pool: self.needs.pool.clone(),
-            tenant: self.needs.tenant.clone(),
-            context: carried.context,
-        }
-    }
-
-    fn run_call(call: Call<Self>) -> BoxFuture<'static, Result<Response<Self::Output>, Error>> {
-        level::run_with(call.operation.needs.feature(), call)
-    }
-
-    fn read(&self, answer: Self::Answer) -> Result<Self::Output, ConvertError> {
-        changed(answer)
-    }
-}
-
-/// Starts to grow a shard set.
-#[derive(Debug, Clone)]
-pub struct ResizeShardSet {
-    name: Name,
-    count: u32,
-    dry_run: bool,
-}
-
-impl Write for ResizeShardSet {}
-
-impl Operation for ResizeShardSet {
-    type Output = ChangedShardSet;
-    rpc!(Repeatable, partition_service_client::PartitionServiceClient.resize_shard_set(ResizeShardSetRequest) -> ChangeShardSetResponse);
-
-    fn request(&self, carried: Carried) -> Self::Request {
-        v1::ResizeShardSetRequest {
-            name: self.name.to_string(),
-            count: self.count,
-            dry_run: self.dry_run,
-            context: carried.context,
-        }
-    }
-
-    fn read(&self, answer: Self::Answer) -> Result<Self::Output, ConvertError> {
-        changed(answer)
-    }
-}
-
-/// Deletes a shard set.
-#[derive(Debug, Clone)]
-pub struct DeleteShardSet {
-    name: Name,
-    force: bool,
-}
-
-impl Write for DeleteShardSet {}
-
-impl Operation for DeleteShardSet {
-    type Output = ChangedShardSet;
-    rpc!(Write, partition_service_client::PartitionServiceClient.delete_shard_set(DeleteShardSetRequest) -> ChangeShardSetResponse);
-
-    fn request(&self, carried: Carried) -> Self::Request {
-        v1::DeleteShardSetRequest {
-            name: self.name.to_string(),
-            force: self.force,
-            context: carried.context,
-        }
-    }
-
-    fn read(&self, answer: Self::Answer) -> Result<Self::Output, ConvertError> {
-        changed(answer)
-    }
-}
-
-fn changed(answer: v1::ChangeShardSetResponse) -> Result<ChangedShardSet, ConvertError> {
-    let set = summary(answer.shard_set.unwrap_or_default())?;
-    Ok(ChangedShardSet { set, changed: answer.changed })
+fn changed(response: v1::ChangeShardSetResponse) -> Result<ChangedShardSet, ConvertError> {
+    let set = summary(response.shard_set.unwrap_or_default())?;
+    Ok(ChangedShardSet { set, changed: response.changed })
 }
 
 fn summary(message: v1::ShardSet) -> Result<ShardSetSummary, ConvertError> {

@@ -3,15 +3,14 @@
 use std::time::Duration;
 
 use quorate_core::{Name, registry::plan::Plan};
-use quorate_proto::{ConvertError, v1};
+use quorate_proto::{
+    convert::{nested, texts},
+    rpc::replica,
+    v1,
+};
 use tokio::time::{Instant, sleep};
 
-use crate::{
-    call::{Call, Carried, Operation, Read, Write, rpc},
-    client::Client,
-    error::Error,
-    registry::plan::part,
-};
+use crate::{call::Call, client::Client, error::Error};
 
 const POLL_EVERY: Duration = Duration::from_millis(250);
 /// How often an unchanged progress is repeated.
@@ -28,7 +27,9 @@ pub async fn resize(
     count: u32,
     mut report: impl FnMut(&str),
 ) -> Result<(), Error> {
-    Call::new(client, Resize(set.clone(), count)).await?;
+    let request = v1::ResizeRequest { name: set.to_string(), count, context: None };
+    Call::repeatable(client, replica::Resize(request)).await?;
+
     let (mut last, mut reported_at) = (String::new(), Instant::now());
     loop {
         let progress = match progress(client, set).await {
@@ -77,51 +78,10 @@ pub async fn preview_loss(
     client: &Client,
     workers: Vec<Name>,
 ) -> Result<(Plan, Vec<(String, String)>), Error> {
-    Ok(Call::new(client, PreviewLoss(workers)).await?.value)
-}
-
-#[derive(Debug, Clone)]
-struct Resize(Name, u32);
-
-impl Write for Resize {}
-
-impl Operation for Resize {
-    type Output = ();
-    rpc!(Repeatable, replica_service_client::ReplicaServiceClient.resize(ResizeRequest) -> ResizeResponse);
-
-    fn request(&self, carried: Carried) -> Self::Request {
-        let mut request = v1::ResizeRequest::default();
-        (request.name, request.count, request.context) =
-            (self.0.to_string(), self.1, carried.context);
-        request
-    }
-
-    fn read(&self, _answer: Self::Answer) -> Result<(), ConvertError> {
-        Ok(())
-    }
-}
-
-#[derive(Debug, Clone)]
-struct PreviewLoss(Vec<Name>);
-
-impl Read for PreviewLoss {}
-
-impl Operation for PreviewLoss {
-    const IS_LONG: bool = true;
-    type Output = (Plan, Vec<(String, String)>);
-    rpc!(Read, replica_service_client::ReplicaServiceClient.preview_loss(PreviewLossRequest) -> PreviewLossResponse);
-
-    fn request(&self, carried: Carried) -> Self::Request {
-        let mut request = v1::PreviewLossRequest::default();
-        (request.workers, request.read) =
-            (self.0.iter().map(Name::to_string).collect(), Some(carried.read.into()));
-        request
-    }
-
-    fn read(&self, answer: Self::Answer) -> Result<Self::Output, ConvertError> {
-        Ok((
-            part(answer.plan, "plan")?,
-            answer.risks.into_iter().map(|it| (it.partition, it.reason)).collect(),
-        ))
-    }
+    let request = v1::PreviewLossRequest { workers: texts(workers), read: None };
+    let call = Call::read(client, replica::PreviewLoss(request)).long().decode(|response| {
+        let risks = response.risks.into_iter().map(|risk| (risk.partition, risk.reason));
+        Ok((nested(response.plan, "plan")?, risks.collect()))
+    });
+    Ok(call.await?.value)
 }

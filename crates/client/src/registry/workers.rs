@@ -3,10 +3,8 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use futures::future::BoxFuture;
 use quorate_core::{
-    Epoch, Key, Kind, LoadId, Name, PartitionId, Record, RegisterWorker, SessionId, Throughput,
-    Versioned, Worker,
+    Epoch, LoadId, Name, PartitionId, SessionId, Throughput, Versioned, Worker,
     internal::{
         lease::Units,
         policy::{NETWORK_VALUE, network_label},
@@ -15,20 +13,17 @@ use quorate_core::{
 use quorate_proto::{
     ConvertError,
     convert::{
+        Within as _, each,
         needs::{read_units, unit_names},
-        record::keyed_record,
+        required, text_or_empty, texts,
         throughput::report,
     },
+    rpc::{partition, worker},
     v1,
 };
 
-pub use super::drains::{DrainWorkers, DrainedWorkers};
-use crate::{
-    call::{Call, Carried, Operation, Read, Response, Write, rpc},
-    client::Client,
-    cluster::level,
-    error::Error,
-};
+pub use super::drains::DrainedWorkers;
+use crate::{call::Call, client::Client, cluster::level, keys::typed};
 
 impl Client {
     /// Registers a worker under one of the caller's sessions, or updates its profile. Fails with
@@ -51,11 +46,19 @@ impl Client {
         name: &Name,
         session: impl Into<SessionId>,
         profile: WorkerProfile,
-    ) -> Call<WorkerRegistration> {
-        let WorkerProfile { address, capacity, labels } = profile;
-        let (name, session) = (name.clone(), session.into());
-        let worker = RegisterWorker { name, session, address, capacity, labels };
-        Call::new(self, WorkerRegistration { worker: Arc::new(worker), units: Units::new() })
+    ) -> Call<worker::Register> {
+        let request = v1::RegisterWorkerRequest {
+            name: name.to_string(),
+            session: Some(session.into().into()),
+            address: profile.address,
+            capacity: Some((&profile.capacity).into()),
+            labels: profile.labels,
+            ..Default::default()
+        };
+        Call::write(self, worker::Register(request)).with_runner(|call| {
+            let has_units = !call.operation.0.units.is_empty();
+            level::run_with(has_units.then_some("a worker with named units"), call)
+        })
     }
 
     /// Reports the observed loads of what `session` owns, in parts per million of each one's
@@ -65,8 +68,15 @@ impl Client {
         &self,
         session: impl Into<SessionId>,
         loads: Vec<(LoadId, u64)>,
-    ) -> Call<ReportLoads> {
-        Call::new(self, ReportLoads { session: session.into(), loads: loads.into() })
+    ) -> Call<worker::Report, u32> {
+        let load =
+            |(of, load_ppm): (LoadId, u64)| v1::ObservedLoad { of: of.to_string(), load_ppm };
+        let request = v1::ReportLoadsRequest {
+            session: Some(session.into().into()),
+            loads: loads.into_iter().map(load).collect(),
+            throughput: Vec::new(),
+        };
+        Call::repeatable(self, worker::Report(request)).decode(|response| Ok(response.taken))
     }
 
     /// Reports the process throughput of partitions that `session` owns. It is written only if it
@@ -75,30 +85,42 @@ impl Client {
         &self,
         session: impl Into<SessionId>,
         seen: Vec<(PartitionId, Arc<Throughput>)>,
-    ) -> Call<ReportThroughput> {
-        Call::new(self, ReportThroughput { session: session.into(), seen: seen.into() })
+    ) -> Call<worker::Report> {
+        let request = v1::ReportLoadsRequest {
+            session: Some(session.into().into()),
+            loads: Vec::new(),
+            throughput: seen.iter().map(|(id, seen)| report(id, seen)).collect(),
+        };
+        Call::repeatable(self, worker::Report(request))
     }
 
     /// Drains a worker: grants it no new partitions, and moves each of its own once another worker
     /// has room for it. Returns the number of partitions that are to move.
-    pub fn drain_worker(&self, name: &Name) -> Call<DrainWorker> {
-        Call::new(self, DrainWorker { name: name.clone(), undrain: false, force: false })
+    pub fn drain_worker(&self, name: &Name) -> Call<worker::Drain, u32> {
+        let request = v1::DrainWorkerRequest { name: name.to_string(), ..Default::default() };
+        Call::write(self, worker::Drain(request)).decode(|response| Ok(response.releasing))
     }
 
     /// Ends a drain, so that the worker can be granted partitions again.
-    pub fn undrain_worker(&self, name: &Name) -> Call<DrainWorker> {
-        Call::new(self, DrainWorker { name: name.clone(), undrain: true, force: false })
+    pub fn undrain_worker(&self, name: &Name) -> Call<worker::Drain, u32> {
+        let mut call = self.drain_worker(name);
+        call.operation.0.undrain = true;
+        call
     }
 
     /// Removes a worker. Its partitions become unowned immediately. Without `session`, only a
     /// worker that is down can be removed.
-    pub fn leave_worker(&self, name: &Name, session: Option<SessionId>) -> Call<LeaveWorker> {
-        Call::new(self, LeaveWorker { name: name.clone(), session })
+    pub fn leave_worker(&self, name: &Name, session: Option<SessionId>) -> Call<worker::Leave> {
+        let session = session.map(Into::into);
+        let request = v1::LeaveWorkerRequest { name: name.to_string(), session, context: None };
+        Call::write(self, worker::Leave(request))
     }
 
     /// Lists all workers, sorted by name.
-    pub fn list_workers(&self) -> Call<ListWorkers> {
-        Call::new(self, ListWorkers { without_loads: false })
+    pub fn list_workers(&self) -> Call<worker::List, Vec<FoundWorker>> {
+        Call::read(self, worker::List(Default::default()))
+            .decode(|response| each(response.workers, "workers", found))
+            .in_pages()
     }
 
     /// Atomically asks the owners of `partitions` to release them to `target`, or to any other
@@ -108,9 +130,13 @@ impl Client {
         &self,
         partitions: Vec<PartitionId>,
         target: Option<&Name>,
-    ) -> Call<MovePartitions> {
-        let target = target.cloned();
-        Call::new(self, MovePartitions { partitions: partitions.into(), target })
+    ) -> Call<partition::Move, u32> {
+        let request = v1::MovePartitionsRequest {
+            partitions: texts(partitions),
+            target: text_or_empty(target),
+            context: None,
+        };
+        Call::write(self, partition::Move(request)).decode(|response| Ok(response.changed))
     }
 
     /// Releases a partition that its owner has stopped. Fails with reason `STALE_EPOCH` if the
@@ -121,8 +147,13 @@ impl Client {
         &self,
         partition: &PartitionId,
         epoch: Epoch,
-    ) -> Call<ReleasePartition> {
-        Call::new(self, ReleasePartition { partition: partition.clone(), epoch })
+    ) -> Call<partition::Release> {
+        let request = v1::ReleasePartitionRequest {
+            partition: partition.to_string(),
+            epoch: Some(epoch.into()),
+            context: None,
+        };
+        Call::write(self, partition::Release(request))
     }
 }
 
@@ -147,195 +178,26 @@ impl WorkerProfile {
     }
 }
 
-/// Registers a worker.
-#[derive(Debug, Clone)]
-pub struct WorkerRegistration {
-    worker: Arc<RegisterWorker>,
-    units: Units,
-}
-
-impl Call<WorkerRegistration> {
+impl Call<worker::Register> {
     /// Declares the worker's resources that consist of named units, such as its GPUs. The capacity of each is its number of units.
     pub fn units(mut self, units: Units) -> Self {
-        self.operation.units = units;
+        self.operation.0.units = unit_names(&units);
         self
     }
 }
 
-impl Write for WorkerRegistration {}
-
-impl Operation for WorkerRegistration {
-    type Output = ();
-    rpc!(
-        Write,
-        worker_service_client::WorkerServiceClient.register(RegisterWorkerRequest)
-            -> RegisterWorkerResponse
-    );
-
-    fn request(&self, carried: Carried) -> v1::RegisterWorkerRequest {
-        let RegisterWorker { name, session, address, capacity, labels } = self.worker.as_ref();
-        v1::RegisterWorkerRequest {
-            name: name.to_string(),
-            session: Some((*session).into()),
-            address: address.clone(),
-            capacity: Some(capacity.into()),
-            labels: labels.clone(),
-            units: unit_names(&self.units),
-            context: carried.context,
-        }
-    }
-
-    fn run_call(call: Call<Self>) -> BoxFuture<'static, Result<Response<()>, Error>> {
-        let has_units = !call.operation.units.is_empty();
-        level::run_with(has_units.then_some("a worker with named units"), call)
-    }
-
-    fn read(&self, _answer: v1::RegisterWorkerResponse) -> Result<(), ConvertError> {
-        Ok(())
-    }
-}
-
-/// Reports loads. Idempotent.
-#[derive(Debug, Clone)]
-pub struct ReportLoads {
-    session: SessionId,
-    loads: Arc<[(LoadId, u64)]>,
-}
-
-impl Operation for ReportLoads {
-    type Output = u32;
-    rpc!(
-        Repeatable,
-        worker_service_client::WorkerServiceClient.report(ReportLoadsRequest)
-            -> ReportLoadsResponse
-    );
-
-    fn request(&self, _carried: Carried) -> v1::ReportLoadsRequest {
-        let load = |(of, load_ppm): &(LoadId, u64)| v1::ObservedLoad {
-            of: of.to_string(),
-            load_ppm: *load_ppm,
-        };
-        v1::ReportLoadsRequest {
-            session: Some(self.session.into()),
-            loads: self.loads.iter().map(load).collect(),
-            throughput: Vec::new(),
-        }
-    }
-
-    fn read(&self, answer: v1::ReportLoadsResponse) -> Result<u32, ConvertError> {
-        Ok(answer.taken)
-    }
-}
-
-/// Reports process throughput. Idempotent.
-#[derive(Debug, Clone)]
-pub struct ReportThroughput {
-    session: SessionId,
-    seen: Arc<[(PartitionId, Arc<Throughput>)]>,
-}
-
-impl Operation for ReportThroughput {
-    type Output = ();
-    rpc!(
-        Repeatable,
-        worker_service_client::WorkerServiceClient.report(ReportLoadsRequest)
-            -> ReportLoadsResponse
-    );
-
-    fn request(&self, _carried: Carried) -> v1::ReportLoadsRequest {
-        v1::ReportLoadsRequest {
-            session: Some(self.session.into()),
-            loads: Vec::new(),
-            throughput: self.seen.iter().map(|(id, seen)| report(id, seen)).collect(),
-        }
-    }
-
-    fn read(&self, _answer: v1::ReportLoadsResponse) -> Result<(), ConvertError> {
-        Ok(())
-    }
-}
-
-/// Starts or ends the drain of a worker.
-#[derive(Debug, Clone)]
-pub struct DrainWorker {
-    name: Name,
-    undrain: bool,
-    force: bool,
-}
-
-impl Call<DrainWorker> {
+impl<T> Call<worker::Drain, T> {
     /// Also releases the partitions that fit on no other worker. They stay without an owner.
     pub fn force(mut self) -> Self {
-        self.operation.force = true;
+        self.operation.0.force = true;
         self
     }
 }
 
-impl Write for DrainWorker {}
-
-impl Operation for DrainWorker {
-    type Output = u32;
-    rpc!(
-        Write,
-        worker_service_client::WorkerServiceClient.drain(DrainWorkerRequest)
-            -> DrainWorkerResponse
-    );
-
-    fn request(&self, carried: Carried) -> v1::DrainWorkerRequest {
-        v1::DrainWorkerRequest {
-            name: self.name.to_string(),
-            labels: BTreeMap::new(),
-            undrain: self.undrain,
-            force: self.force,
-            context: carried.context,
-        }
-    }
-
-    fn read(&self, answer: v1::DrainWorkerResponse) -> Result<u32, ConvertError> {
-        Ok(answer.releasing)
-    }
-}
-
-/// Removes a worker.
-#[derive(Debug, Clone)]
-pub struct LeaveWorker {
-    name: Name,
-    session: Option<SessionId>,
-}
-
-impl Write for LeaveWorker {}
-
-impl Operation for LeaveWorker {
-    type Output = ();
-    rpc!(
-        Write,
-        worker_service_client::WorkerServiceClient.leave(LeaveWorkerRequest)
-            -> LeaveWorkerResponse
-    );
-
-    fn request(&self, carried: Carried) -> v1::LeaveWorkerRequest {
-        v1::LeaveWorkerRequest {
-            name: self.name.to_string(),
-            session: self.session.map(Into::into),
-            context: carried.context,
-        }
-    }
-
-    fn read(&self, _answer: v1::LeaveWorkerResponse) -> Result<(), ConvertError> {
-        Ok(())
-    }
-}
-
-/// Lists workers.
-#[derive(Debug, Clone)]
-pub struct ListWorkers {
-    without_loads: bool,
-}
-
-impl Call<ListWorkers> {
+impl Call<worker::List, Vec<FoundWorker>> {
     /// Does not compute the workers' loads, so that the cost does not grow with their partitions. The loads may then be 0.
     pub fn without_loads(mut self) -> Self {
-        self.operation.without_loads = true;
+        self.operation.0.without_loads = true;
         self
     }
 }
@@ -355,112 +217,8 @@ pub struct FoundWorker {
     pub units: Units,
 }
 
-impl Read for ListWorkers {}
-
-impl Operation for ListWorkers {
-    type Output = Vec<FoundWorker>;
-    rpc!(
-        Read,
-        in pages,
-        worker_service_client::WorkerServiceClient.list(ListWorkersRequest)
-            -> ListWorkersResponse
-    );
-
-    fn request(&self, carried: Carried) -> v1::ListWorkersRequest {
-        v1::ListWorkersRequest {
-            without_loads: self.without_loads,
-            read: Some(carried.read.into()),
-        }
-    }
-
-    fn read(&self, answer: v1::ListWorkersResponse) -> Result<Vec<FoundWorker>, ConvertError> {
-        let read = |(at, summary): (usize, v1::WorkerSummary)| {
-            found(summary).map_err(|error| error.within(&format!("workers[{at}]")))
-        };
-        answer.workers.into_iter().enumerate().map(read).collect()
-    }
-}
-
 fn found(summary: v1::WorkerSummary) -> Result<FoundWorker, ConvertError> {
     let v1::WorkerSummary { worker, partitions, load_ppm, units } = summary;
-    let record = worker.ok_or_else(|| ConvertError::new("worker", "required"))?;
-    let (key, record) = keyed_record(record).map_err(|error| error.within("worker"))?;
-    let (name, worker) = worker_of(&key, &record)
-        .ok_or_else(|| ConvertError::new("worker", "unexpected record kind"))?;
+    let (name, worker) = typed::decode::<Worker>(required(worker, "worker")?).within("worker")?;
     Ok(FoundWorker { name, worker, partitions, load_ppm, units: read_units(units, "units")? })
-}
-
-/// Extracts the worker from a record returned by a range read or a watch. Returns `None` for other
-/// record kinds.
-#[must_use]
-pub fn worker_of(key: &Key, record: &Versioned<Record>) -> Option<(Name, Versioned<Arc<Worker>>)> {
-    let name = key.id::<Worker>()?;
-    let Versioned { created, modified, version, value } = record;
-    match value {
-        Record::Worker(worker) if key.kind == Kind::Worker => {
-            let (created, modified, version) = (*created, *modified, *version);
-            Some((name, Versioned { created, modified, version, value: worker.clone() }))
-        }
-        _ => None,
-    }
-}
-
-/// Moves partitions.
-#[derive(Debug, Clone)]
-pub struct MovePartitions {
-    partitions: Arc<[PartitionId]>,
-    target: Option<Name>,
-}
-
-impl Write for MovePartitions {}
-
-impl Operation for MovePartitions {
-    type Output = u32;
-    rpc!(
-        Write,
-        partition_service_client::PartitionServiceClient.r#move(MovePartitionsRequest)
-            -> MovePartitionsResponse
-    );
-
-    fn request(&self, carried: Carried) -> v1::MovePartitionsRequest {
-        v1::MovePartitionsRequest {
-            partitions: self.partitions.iter().map(ToString::to_string).collect(),
-            target: self.target.clone().map(String::from).unwrap_or_default(),
-            context: carried.context,
-        }
-    }
-
-    fn read(&self, answer: v1::MovePartitionsResponse) -> Result<u32, ConvertError> {
-        Ok(answer.changed)
-    }
-}
-
-/// Releases a partition.
-#[derive(Debug, Clone)]
-pub struct ReleasePartition {
-    partition: PartitionId,
-    epoch: Epoch,
-}
-
-impl Write for ReleasePartition {}
-
-impl Operation for ReleasePartition {
-    type Output = ();
-    rpc!(
-        Write,
-        partition_service_client::PartitionServiceClient.release(ReleasePartitionRequest)
-            -> ReleasePartitionResponse
-    );
-
-    fn request(&self, carried: Carried) -> v1::ReleasePartitionRequest {
-        v1::ReleasePartitionRequest {
-            partition: self.partition.to_string(),
-            epoch: Some(self.epoch.into()),
-            context: carried.context,
-        }
-    }
-
-    fn read(&self, _answer: v1::ReleasePartitionResponse) -> Result<(), ConvertError> {
-        Ok(())
-    }
 }

@@ -3,22 +3,21 @@
 use std::time::Duration;
 
 use quorate_core::{Name, SessionId};
-use quorate_proto::{ConvertError, convert::write::required_session, v1};
+use quorate_proto::{ConvertError, convert::write::required_session, rpc::eviction, v1};
 
-use crate::{
-    call::{Audited, Call, Carried, Operation, rpc},
-    client::Client,
-};
+use crate::{call::Call, client::Client};
 
 impl Client {
     /// Evicts a session. Fails with the reason `SESSION_EXPIRED` if it has already ended.
-    pub fn evict_session(&self, id: SessionId) -> Call<EvictSession> {
-        Call::new(self, EvictSession { id })
+    pub fn evict_session(&self, id: SessionId) -> Call<eviction::Session, EvictedSession> {
+        let request = v1::EvictSessionRequest { session: Some(id.into()), context: None };
+        Call::control(self, eviction::Session(request)).decode(evicted)
     }
 
     /// Evicts the session of a worker. The worker may register again, unless its account loses access.
-    pub fn evict_worker(&self, name: &Name) -> Call<EvictWorker> {
-        Call::new(self, EvictWorker { name: name.clone() })
+    pub fn evict_worker(&self, name: &Name) -> Call<eviction::Worker, EvictedSession> {
+        let request = v1::EvictWorkerRequest { name: name.to_string(), context: None };
+        Call::control(self, eviction::Worker(request)).decode(evicted)
     }
 }
 
@@ -32,56 +31,7 @@ pub struct EvictedSession {
     pub ttl: Duration,
 }
 
-/// Evicts a session.
-#[derive(Debug, Clone)]
-pub struct EvictSession {
-    id: SessionId,
-}
-
-impl Audited for EvictSession {}
-
-impl Operation for EvictSession {
-    type Output = EvictedSession;
-    rpc!(
-        Control,
-        eviction_service_client::EvictionServiceClient.session(EvictSessionRequest)
-            -> EvictResponse
-    );
-
-    fn request(&self, carried: Carried) -> Self::Request {
-        v1::EvictSessionRequest { session: Some(self.id.into()), context: carried.context }
-    }
-
-    fn read(&self, answer: Self::Answer) -> Result<EvictedSession, ConvertError> {
-        evicted(&answer)
-    }
-}
-
-/// Evicts the session of a worker.
-#[derive(Debug, Clone)]
-pub struct EvictWorker {
-    name: Name,
-}
-
-impl Audited for EvictWorker {}
-
-impl Operation for EvictWorker {
-    type Output = EvictedSession;
-    rpc!(
-        Control,
-        eviction_service_client::EvictionServiceClient.worker(EvictWorkerRequest) -> EvictResponse
-    );
-
-    fn request(&self, carried: Carried) -> Self::Request {
-        v1::EvictWorkerRequest { name: self.name.to_string(), context: carried.context }
-    }
-
-    fn read(&self, answer: Self::Answer) -> Result<EvictedSession, ConvertError> {
-        evicted(&answer)
-    }
-}
-
-fn evicted(answer: &v1::EvictResponse) -> Result<EvictedSession, ConvertError> {
-    let id = required_session(answer.session, "session")?;
-    Ok(EvictedSession { id, ttl: Duration::from_millis(answer.ttl_ms) })
+fn evicted(response: v1::EvictResponse) -> Result<EvictedSession, ConvertError> {
+    let id = required_session(response.session, "session")?;
+    Ok(EvictedSession { id, ttl: Duration::from_millis(response.ttl_ms) })
 }

@@ -11,14 +11,11 @@ use std::time::Duration;
 use quorate_core::SessionId;
 use quorate_proto::{
     ConvertError,
-    convert::{access::attributed_label, write::required_session},
-    v1,
+    convert::{access::attributed_label, each, write::required_session},
+    rpc, v1,
 };
 
-use crate::{
-    call::{Audited, Call, Carried, Operation, Read, rpc},
-    client::Client,
-};
+use crate::{call::Call, client::Client};
 
 impl Client {
     /// Lists the live sessions, in the order in which they were opened.
@@ -31,20 +28,18 @@ impl Client {
     /// # Ok(())
     /// # }
     /// ```
-    pub fn list_sessions(&self) -> Call<ListSessions> {
-        Call::new(self, ListSessions)
+    pub fn list_sessions(&self) -> Call<rpc::session::List, Vec<FoundSession>> {
+        Call::read(self, rpc::session::List(Default::default()))
+            .decode(|response| each(response.sessions, "sessions", found_session))
+            .in_pages()
     }
 
     /// Immediately ends a session of this account, with everything that it holds. Its holder must have stopped;
     /// otherwise use [`Client::evict_session`]. Fails with the reason `SESSION_EXPIRED` if it has already ended.
-    pub fn end_session(&self, id: SessionId) -> Call<EndSession> {
-        Call::new(self, EndSession { id })
+    pub fn end_session(&self, id: SessionId) -> Call<rpc::session::Close> {
+        Call::control(self, rpc::session::Close(session::close_request(id)))
     }
 }
-
-/// Lists sessions.
-#[derive(Debug, Clone)]
-pub struct ListSessions;
 
 /// A live session.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -60,57 +55,11 @@ pub struct FoundSession {
     pub held: u32,
 }
 
-impl Read for ListSessions {}
-
-impl Operation for ListSessions {
-    type Output = Vec<FoundSession>;
-    rpc!(
-        Read,
-        in pages,
-        session_service_client::SessionServiceClient.list(ListSessionsRequest)
-            -> ListSessionsResponse
-    );
-
-    fn request(&self, carried: Carried) -> v1::ListSessionsRequest {
-        v1::ListSessionsRequest { read: Some(carried.read.into()) }
-    }
-
-    fn read(&self, answer: v1::ListSessionsResponse) -> Result<Self::Output, ConvertError> {
-        let session = |session: v1::SessionSummary| {
-            let label = attributed_label(&session.account, session.label);
-            Ok(FoundSession {
-                id: required_session(session.id, "sessions.id")?,
-                ttl: Duration::from_millis(session.ttl_ms),
-                label,
-                held: session.held,
-            })
-        };
-        answer.sessions.into_iter().map(session).collect()
-    }
-}
-
-/// Ends a session.
-#[derive(Debug, Clone)]
-pub struct EndSession {
-    id: SessionId,
-}
-
-impl Audited for EndSession {}
-
-impl Operation for EndSession {
-    type Output = ();
-    rpc!(
-        Control,
-        session_service_client::SessionServiceClient.close(CloseSessionRequest)
-            -> CloseSessionResponse
-    );
-
-    fn request(&self, carried: Carried) -> v1::CloseSessionRequest {
-        let session = Some(self.id.into());
-        v1::CloseSessionRequest { session, holder_stopped: true, context: carried.context }
-    }
-
-    fn read(&self, _answer: v1::CloseSessionResponse) -> Result<(), ConvertError> {
-        Ok(())
-    }
+fn found_session(session: v1::SessionSummary) -> Result<FoundSession, ConvertError> {
+    Ok(FoundSession {
+        id: required_session(session.id, "id")?,
+        ttl: Duration::from_millis(session.ttl_ms),
+        label: attributed_label(&session.account, session.label),
+        held: session.held,
+    })
 }

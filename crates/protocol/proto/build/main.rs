@@ -1,6 +1,7 @@
 //! Compiles `proto/` with protox, so that no protoc is needed. The crate links to the repository's folder, and
 //! its package contains the files.
 
+mod rpcs;
 mod services;
 
 use std::{error::Error, fs, path::PathBuf};
@@ -22,6 +23,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
     fs::write(out.join("descriptors.bin"), descriptors.encode_to_vec())?;
     fs::write(out.join("lists.rs"), services::lists(&descriptors))?;
+    fs::write(out.join("rpcs.rs"), rpcs::modules(&descriptors))?;
 
     // Ordered maps, so that equal messages are equal bytes.
     tonic_prost_build::configure()

@@ -1,6 +1,6 @@
 //! What the build adds to the services that tonic generates. Does no IO.
 
-use prost_types::FileDescriptorSet;
+use prost_types::{FileDescriptorSet, ServiceDescriptorProto};
 
 /// The services that clients do not call: those between coordinators, and the one that workers serve.
 const INTERNAL: [&str; 8] = [
@@ -14,16 +14,26 @@ const INTERNAL: [&str; 8] = [
     "SeedService",
 ];
 
+/// Returns the services that clients call, with their full names.
+pub(crate) fn client_services(
+    descriptors: &FileDescriptorSet,
+) -> Vec<(String, &ServiceDescriptorProto)> {
+    let mut services = Vec::new();
+    for file in &descriptors.file {
+        for service in file.service.iter().filter(|it| !INTERNAL.contains(&it.name())) {
+            services.push((format!("{}.{}", file.package(), service.name()), service));
+        }
+    }
+    services
+}
+
 /// Returns the source of the constants in the module `internal`.
 pub(crate) fn lists(descriptors: &FileDescriptorSet) -> String {
     let mut services = Vec::new();
     let mut methods = Vec::new();
-    for file in &descriptors.file {
-        for service in file.service.iter().filter(|it| !INTERNAL.contains(&it.name())) {
-            let name = format!("{}.{}", file.package(), service.name());
-            methods.extend(service.method.iter().map(|it| format!("/{name}/{}", it.name())));
-            services.push(name);
-        }
+    for (name, service) in client_services(descriptors) {
+        methods.extend(service.method.iter().map(|it| format!("/{name}/{}", it.name())));
+        services.push(name);
     }
 
     format!(

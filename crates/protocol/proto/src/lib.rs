@@ -13,6 +13,7 @@ pub mod encoded;
 pub mod errors;
 mod headers;
 pub mod level;
+pub mod rpc;
 mod unary;
 
 pub use convert::ConvertError;

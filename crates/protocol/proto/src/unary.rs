@@ -1,8 +1,9 @@
 //! Erases the message types of unary RPCs, so that tonic's client and server are compiled once for all of them.
 //!
-//! Only generated code calls this module: see `build/services.rs`.
+//! The generated clients and servers call this module (see `build/services.rs`), and so does the client library.
 
 use bytes::Bytes;
+use prost::Message;
 use tonic::{
     Request, Response, Status,
     body::Body,
@@ -12,7 +13,10 @@ use tonic::{
     server::UnaryService,
 };
 
-use crate::codec::{Decode, Encode, SmallBuffers};
+use crate::{
+    codec::{Decode, Encode, SmallBuffers},
+    rpc::{Opened, Rpc},
+};
 
 /// A message of any type that is not encoded yet.
 pub(crate) struct Outgoing(Box<dyn Encode>);
@@ -83,4 +87,48 @@ where
     let response = client.unary(request.map(Outgoing::new), path, codec).await?;
     let (metadata, Incoming(bytes), extensions) = response.into_parts();
     Ok(Response::from_parts(metadata, A::read_from(bytes)?, extensions))
+}
+
+/// Makes one attempt of a unary RPC. The client must be ready.
+///
+/// # Errors
+/// Returns the status of the server or the transport.
+pub async fn send<R, T>(
+    mut client: Grpc<T>,
+    request: Request<R::Request>,
+) -> Result<R::Response, Status>
+where
+    R: Rpc<Response: Message + Default>,
+    T: GrpcService<Body>,
+    T::ResponseBody: codegen::Body<Error: Into<StdError>> + Send + 'static,
+{
+    let path = PathAndQuery::from_static(R::PATH);
+    call(&mut client, request, path, SmallBuffers::default()).await.map(Response::into_inner)
+}
+
+/// Opens a stream of responses, and waits for the first. The client must be ready.
+///
+/// # Errors
+/// Returns the status of the server or the transport, or `UNAVAILABLE` if the stream is empty.
+pub async fn open<R, M, T>(
+    mut client: Grpc<T>,
+    request: Request<R::Request>,
+) -> Result<Opened<M>, Status>
+where
+    R: Rpc<Response = Opened<M>>,
+    M: Message + Default + 'static,
+    T: GrpcService<Body>,
+    T::ResponseBody: codegen::Body<Error: Into<StdError>> + Send + 'static,
+{
+    let path = PathAndQuery::from_static(R::PATH);
+    let codec = SmallBuffers::<Outgoing, M>::default();
+    let response = client.server_streaming(request.map(Outgoing::new), path, codec).await?;
+
+    let mut rest = response.into_inner();
+    match rest.message().await? {
+        Some(first) => Ok(Opened { first, rest }),
+        None => {
+            Err(Status::unavailable("the coordinator ended the stream before its first message"))
+        }
+    }
 }

@@ -18,7 +18,7 @@ use quorate_client::{
     internal::{Loads, Peers, fenced_transaction, get_direct, has_ended, owner_read_revision},
     keys::transaction::Commit,
 };
-use quorate_core::{ConnectionObservation, Epoch, internal::lease::Units};
+use quorate_core::{ConnectionObservation, Epoch, TransactionReply, internal::lease::Units};
 use tokio::{
     sync::{mpsc, watch},
     task,
@@ -351,12 +351,12 @@ impl Shard {
     }
 
     /// Writes an entry, fenced by this epoch. See [`Shard::transaction`].
-    pub fn put(&self, key: impl IntoKey, value: impl IntoValue) -> Call<Commit> {
+    pub fn put(&self, key: impl IntoKey, value: impl IntoValue) -> Call<Commit, TransactionReply> {
         self.transaction().put(key, value).commit()
     }
 
     /// Deletes entries, fenced by this epoch. See [`Shard::transaction`].
-    pub fn delete(&self, keys: impl IntoRange) -> Call<Commit> {
+    pub fn delete(&self, keys: impl IntoRange) -> Call<Commit, TransactionReply> {
         self.transaction().delete(keys).commit()
     }
 

@@ -133,18 +133,23 @@ pub(super) async fn whoami(context: &Context) -> Result<()> {
     context.output.rows(&[CallerRow::new(&caller.value)])
 }
 
-async fn changed<O>(context: &Context, what: &str, name: &str, call: Call<O>) -> Result<()>
-where
-    O: Operation<Output = ()>,
-{
+async fn changed<O: Operation>(
+    context: &Context,
+    what: &str,
+    name: &str,
+    call: Call<O>,
+) -> Result<()> {
     done(context, what, name, "changed", call).await
 }
 
 /// Executes `call`, and prints the action and its revision.
-async fn done<O>(context: &Context, what: &str, name: &str, done: &str, call: Call<O>) -> Result<()>
-where
-    O: Operation<Output = ()>,
-{
+async fn done<O: Operation>(
+    context: &Context,
+    what: &str,
+    name: &str,
+    done: &str,
+    call: Call<O>,
+) -> Result<()> {
     let revision = call.await.map_err(|error| context.explain(&error))?.revision();
     let line = format!("{what} {name}: {done} at revision {revision}");
     context.output.one(&line, &json!({ "name": name, "revision": revision }))

@@ -5,7 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_client::{
-    Call, Client, Error, FoundConnection, Reason, Response, streams::views::ListPaths,
+    Call, Client, Error, FoundConnection, Reason, Response,
+    streams::views::{ListPaths, Path},
 };
 use quorate_core::Name;
 
@@ -31,7 +32,7 @@ pub(super) async fn partitions(
 /// Returns the rows of `connection list`: those of `paths`, with what the `stored` connections add.
 pub(super) async fn connections(
     stored: Response<Vec<FoundConnection>>,
-    paths: Call<ListPaths>,
+    paths: Call<ListPaths, Vec<Path>>,
 ) -> Result<Vec<PathRow>, Error> {
     let paths = or_current(paths.clone().at_revision(stored.revision()).await, paths).await?;
 

@@ -13,13 +13,12 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{
     PoolHandle, Waiting,
-    calls::{Enqueue, wait_of},
+    calls::{enqueue, wait_of},
     feed::Follower,
     grant::PoolGrant,
 };
 use crate::{
-    call::Call,
-    cluster::GetStatus,
+    cluster::level::any_status,
     error::{Error, ErrorKind},
     internal::when_some,
     sessions::session::{
@@ -125,7 +124,7 @@ impl Acquire {
             return Ok(queued);
         }
         let session = self.pool.client.open_session(self.session.clone()).await?;
-        match Call::new(&self.pool.client, Enqueue(self.request.clone(), session.id())).await {
+        match enqueue(&self.pool.client, &self.request, session.id()).await {
             Ok(queued) => Ok((session, queued.value)),
             Err(error) => Err(abandon(&session, error.into()).await),
         }
@@ -136,12 +135,12 @@ impl Acquire {
         let client = &self.pool.client;
         let SessionOptions { ttl, label, margin } = self.session.clone();
         let label = label.unwrap_or_else(|| client.config().label.clone());
-        let status = Call::new(client, GetStatus);
+        let status = any_status(client);
         let Some(opening) = Opening::prepare(status, ttl, label).await? else { return Ok(None) };
 
         let sent_at = client.config().clock.now();
         let unclaimed = Unclaimed::new(client, &opening);
-        let enqueue = Call::new(client, Enqueue(self.request.clone(), opening.provisional));
+        let enqueue = enqueue(client, &self.request, opening.provisional);
         let id = match enqueue.opening(opening.clone()).await {
             Ok(queued) => queued.value,
             Err(error) if has_ended(&error) => return Ok(None),

@@ -24,10 +24,10 @@ mod grant;
 pub(crate) mod view;
 
 use quorate_core::{AllocationId, PoolChange};
+use quorate_proto::{convert::text_or_empty, rpc::pool, v1};
 
 pub use self::{
     acquire::{Acquire, AcquireError},
-    calls::{CreatePool, CreatePoolIfAbsent, SetPool},
     grant::{PoolGrant, RevocationNotice},
 };
 use crate::{call::Call, client::Client, error::Error};
@@ -73,8 +73,8 @@ impl PoolHandle {
 
     /// Creates the pool. If it exists with other settings, the call fails with `ALREADY_EXISTS`. A program that runs at every
     /// start should use [`PoolHandle::create_if_absent`], which accepts an operator's changes.
-    pub fn create(&self, settings: &PoolChange) -> Call<CreatePool> {
-        Call::new(&self.client, CreatePool(calls::change_request(&self.name, settings)))
+    pub fn create(&self, settings: &PoolChange) -> Call<pool::Create> {
+        Call::write(&self.client, pool::Create(calls::change_request(&self.name, settings)))
     }
 
     /// Creates the pool unless it exists, atomically, and returns whether it did. An existing pool stays as it is, and
@@ -90,14 +90,16 @@ impl PoolHandle {
     /// # Ok(())
     /// # }
     /// ```
-    pub fn create_if_absent(&self, settings: &PoolChange) -> Call<CreatePoolIfAbsent> {
-        Call::new(&self.client, CreatePoolIfAbsent(calls::change_request(&self.name, settings)))
+    pub fn create_if_absent(&self, settings: &PoolChange) -> Call<pool::CreateIfAbsent, bool> {
+        let request = calls::change_request(&self.name, settings);
+        Call::write(&self.client, pool::CreateIfAbsent(request))
+            .decode(|response| Ok(response.created))
     }
 
     /// Changes some settings of the pool, atomically. Capacity and limits may be lowered below what is granted: nothing is
     /// revoked for that, and nothing is granted above them.
-    pub fn set(&self, change: &PoolChange) -> Call<SetPool> {
-        Call::new(&self.client, SetPool(calls::change_request(&self.name, change)))
+    pub fn set(&self, change: &PoolChange) -> Call<pool::Set> {
+        Call::write(&self.client, pool::Set(calls::change_request(&self.name, change)))
     }
 
     /// Returns why the pool's requests wait, oldest first.
@@ -107,9 +109,10 @@ impl PoolHandle {
     pub async fn waits(&self) -> Result<Vec<Waiting>, Error> {
         let mut all: Vec<Waiting> = Vec::new();
         loop {
-            let after = all.last().map(|it| it.id.clone());
-            let call = calls::ListWaits { pool: self.name.clone(), only: None, after };
-            let (page, has_more) = Call::new(&self.client, call).await?.value;
+            let after = text_or_empty(all.last().map(|waiting| &waiting.id));
+            let request =
+                v1::ListWaitsRequest { pool: self.name.clone(), after, ..Default::default() };
+            let (page, has_more) = calls::list_waits(&self.client, request).await?.value;
             all.extend(page);
             if !has_more {
                 return Ok(all);

@@ -1,4 +1,4 @@
-//! The calls of `HolderService`.
+//! The calls that a worker makes about itself and its partitions.
 
 use std::collections::BTreeMap;
 
@@ -12,14 +12,11 @@ use quorate_core::{
 use quorate_proto::{
     ConvertError, Reason,
     convert::write::{partition_id, required_epoch},
+    rpc::{holder, ownership},
     v1::{self, ReportType, ShareState},
 };
 
-use crate::{
-    call::{Call, Carried, Operation, rpc},
-    client::Client,
-    error::Error,
-};
+use crate::{call::Call, client::Client, error::Error};
 
 /// Ends the session of a dead holder. Succeeds if it has already ended.
 pub(super) async fn end_crashed(client: &Client, id: SessionId) -> Result<(), Error> {
@@ -32,126 +29,123 @@ pub(super) async fn end_dead(
     id: SessionId,
     run_lock: String,
 ) -> Result<(), Error> {
-    match Call::new(client, Crashed(id, run_lock)).await {
+    let request = v1::CrashedRequest { session: Some(id.into()), run_lock, context: None };
+    match Call::repeatable(client, holder::Crashed(request)).await {
         Err(error) if error.reason() != Some(Reason::SessionExpired) => Err(error),
         _ => Ok(()),
     }
 }
 
 /// Declares what a session's worker can do.
-#[derive(Debug, Clone)]
-pub(super) struct Declare(pub(super) SessionId, pub(super) Abilities);
+pub(super) fn declare(
+    client: &Client,
+    session: SessionId,
+    abilities: &Abilities,
+) -> Call<holder::Declare> {
+    let request = v1::DeclareRequest {
+        session: Some(session.into()),
+        serves_at_once: !abilities.reports_loads,
+        keeps_standbys: abilities.keeps_standbys,
+        keeps_state: abilities.keeps_state,
+        run_lock: abilities.run_lock.clone(),
+        context: None,
+    };
+    Call::repeatable(client, holder::Declare(request))
+}
 
-impl Operation for Declare {
-    type Output = ();
-    rpc!(Repeatable, holder_service_client::HolderServiceClient.declare(DeclareRequest) -> HolderResponse);
-
-    fn request(&self, carried: Carried) -> Self::Request {
-        let mut request = v1::DeclareRequest::default();
-        (request.serves_at_once, request.keeps_standbys) =
-            (!self.1.reports_loads, self.1.keeps_standbys);
-        request.keeps_state = self.1.keeps_state;
-        request.run_lock.clone_from(&self.1.run_lock);
-        (request.session, request.context) = (Some(self.0.into()), carried.context);
-        request
-    }
-
-    fn read(&self, _answer: Self::Answer) -> Result<(), ConvertError> {
-        Ok(())
-    }
+/// Reports that a worker has warmed up for a partition.
+pub(super) fn report_ready(
+    client: &Client,
+    session: SessionId,
+    id: &PartitionId,
+) -> Call<ownership::Ready> {
+    let request = v1::ReadyRequest {
+        partition: id.to_string(),
+        session: Some(session.into()),
+        context: None,
+    };
+    Call::repeatable(client, ownership::Ready(request))
 }
 
 /// Reports on partitions.
-#[derive(Debug, Clone)]
-pub(super) struct ReportPartitions(pub(super) SessionId, pub(super) Vec<(PartitionId, Report)>);
+pub(super) fn report_partitions(
+    client: &Client,
+    session: SessionId,
+    reports: Vec<(PartitionId, Report)>,
+) -> Call<holder::Report> {
+    let reports = reports.iter().map(|(id, report)| report_message(id, report)).collect();
+    let request =
+        v1::ReportPartitionsRequest { session: Some(session.into()), reports, context: None };
+    Call::repeatable(client, holder::Report(request))
+}
 
-impl Operation for ReportPartitions {
-    type Output = ();
-    rpc!(Repeatable, holder_service_client::HolderServiceClient.report(ReportPartitionsRequest) -> HolderResponse);
-
-    fn request(&self, carried: Carried) -> Self::Request {
-        let message = |(id, report): &(PartitionId, Report)| {
-            let (kind, epoch) = match report {
-                Report::Serving(epoch) => (ReportType::Serving, Some(*epoch)),
-                Report::Failed(epoch, _) => (ReportType::Failed, Some(*epoch)),
-                Report::SaveFailed(epoch, _) => (ReportType::SaveFailed, Some(*epoch)),
-                Report::PreloadFailed(_) => (ReportType::PreloadFailed, None),
-                Report::Standby(since, true) => (ReportType::StandbyReady, Some(*since)),
-                Report::Standby(since, false) => (ReportType::StandbyUnready, Some(*since)),
-                Report::Lagging(epoch, _) => (ReportType::StandbyLagging, Some(*epoch)),
-                Report::TaskFailed(epoch, _) => (ReportType::TaskFailed, Some(*epoch)),
-                Report::Kept(epoch) => (ReportType::StateKept, Some(*epoch)),
-                Report::StateLost(_) => (ReportType::StateLost, None),
-                Report::Stopped(epoch) => (ReportType::Stopped, Some(*epoch)),
-                Report::Released(..) => unreachable!("only heartbeats release on a condition"),
-            };
-            let mut message = v1::PartitionReport::default();
-            (message.partition, message.error) = (id.to_string(), report.error().to_owned());
-            (message.r#type, message.epoch) = (kind.into(), epoch.map(Into::into));
-            if let Report::Lagging(_, standby) = report {
-                message.standby.clone_from(standby);
-            }
-            message
-        };
-        let mut request = v1::ReportPartitionsRequest::default();
-        (request.session, request.context) = (Some(self.0.into()), carried.context);
-        request.reports = self.1.iter().map(message).collect();
-        request
-    }
-
-    fn read(&self, _answer: Self::Answer) -> Result<(), ConvertError> {
-        Ok(())
+fn report_message(id: &PartitionId, report: &Report) -> v1::PartitionReport {
+    let (kind, epoch) = match report {
+        Report::Serving(epoch) => (ReportType::Serving, Some(*epoch)),
+        Report::Failed(epoch, _) => (ReportType::Failed, Some(*epoch)),
+        Report::SaveFailed(epoch, _) => (ReportType::SaveFailed, Some(*epoch)),
+        Report::PreloadFailed(_) => (ReportType::PreloadFailed, None),
+        Report::Standby(since, true) => (ReportType::StandbyReady, Some(*since)),
+        Report::Standby(since, false) => (ReportType::StandbyUnready, Some(*since)),
+        Report::Lagging(epoch, _) => (ReportType::StandbyLagging, Some(*epoch)),
+        Report::TaskFailed(epoch, _) => (ReportType::TaskFailed, Some(*epoch)),
+        Report::Kept(epoch) => (ReportType::StateKept, Some(*epoch)),
+        Report::StateLost(_) => (ReportType::StateLost, None),
+        Report::Stopped(epoch) => (ReportType::Stopped, Some(*epoch)),
+        Report::Released(..) => unreachable!("only heartbeats release on a condition"),
+    };
+    let standby = match report {
+        Report::Lagging(_, standby) => standby.clone(),
+        _ => Default::default(),
+    };
+    v1::PartitionReport {
+        partition: id.to_string(),
+        r#type: kind.into(),
+        epoch: epoch.map(Into::into),
+        error: report.error().to_owned(),
+        standby,
     }
 }
 
-/// Asks whether a worker has its share, and what becomes of the states that it has kept.
-#[derive(Debug, Clone)]
-pub(super) struct GetShare {
-    pub(super) worker: Name,
-    pub(super) session: SessionId,
-    pub(super) kept: Vec<(PartitionId, Epoch)>,
+/// Whether a worker has its share, and what becomes of the states that it has kept. The map lacks those that it must discard.
+type ShareAndStates = (Share, BTreeMap<PartitionId, Continuity>);
+
+/// Asks for a worker's share, and about the states that it has `kept`.
+pub(super) fn get_share(
+    client: &Client,
+    worker: &Name,
+    session: SessionId,
+    kept: &[(PartitionId, Epoch)],
+) -> Call<holder::GetShare, ShareAndStates> {
+    let message = |(id, epoch): &(PartitionId, Epoch)| v1::PartitionEpoch {
+        partition: id.to_string(),
+        epoch: Some((*epoch).into()),
+    };
+    let request = v1::GetShareRequest {
+        worker: worker.to_string(),
+        session: Some(session.into()),
+        kept: kept.iter().map(message).collect(),
+        read: None,
+    };
+    Call::read(client, holder::GetShare(request)).decode(share_and_states)
 }
 
-impl Operation for GetShare {
-    /// The map lacks the states that must be discarded.
-    type Output = (Share, BTreeMap<PartitionId, Continuity>);
-    rpc!(Read, holder_service_client::HolderServiceClient.get_share(GetShareRequest) -> GetShareResponse);
-
-    fn request(&self, carried: Carried) -> Self::Request {
-        let mut request = v1::GetShareRequest {
-            worker: self.worker.to_string(),
-            session: Some(self.session.into()),
-            read: Some(carried.read.into()),
-            ..Default::default()
-        };
-        for (id, epoch) in &self.kept {
-            let kept =
-                v1::PartitionEpoch { partition: id.to_string(), epoch: Some((*epoch).into()) };
-            request.kept.push(kept);
-        }
-        request
+fn share_and_states(response: v1::GetShareResponse) -> Result<ShareAndStates, ConvertError> {
+    let share = match response.state() {
+        ShareState::Unspecified => Share::Unplanned,
+        ShareState::Owed => Share::Owed,
+        ShareState::Settled => Share::Settled,
+        ShareState::Withheld => Share::Withheld,
+    };
+    let mut states = BTreeMap::new();
+    for id in &response.pending {
+        states.insert(partition_id(id, "pending")?, Continuity::Pending);
     }
-
-    fn read(&self, answer: Self::Answer) -> Result<Self::Output, ConvertError> {
-        let share = match answer.state() {
-            ShareState::Unspecified => Share::Unplanned,
-            ShareState::Owed => Share::Owed,
-            ShareState::Settled => Share::Settled,
-            ShareState::Withheld => Share::Withheld,
-        };
-        let mut states = BTreeMap::new();
-        for id in &answer.pending {
-            states.insert(partition_id(id, "pending")?, Continuity::Pending);
-        }
-        for continued in answer.continued {
-            let epoch = required_epoch(continued.epoch, "continued.epoch")?;
-            states.insert(
-                partition_id(&continued.partition, "continued")?,
-                Continuity::Granted(epoch),
-            );
-        }
-        Ok((share, states))
+    for continued in response.continued {
+        let epoch = required_epoch(continued.epoch, "continued.epoch")?;
+        states.insert(partition_id(&continued.partition, "continued")?, Continuity::Granted(epoch));
     }
+    Ok((share, states))
 }
 
 /// Announces a worker's stop.
@@ -162,37 +156,14 @@ pub(super) struct AnnounceStop {
     pub(super) warms_up: bool,
 }
 
-impl Operation for AnnounceStop {
-    type Output = ();
-    rpc!(Repeatable, holder_service_client::HolderServiceClient.stop(StopRequest) -> HolderResponse);
-
-    fn request(&self, carried: Carried) -> Self::Request {
-        let mut request = v1::StopRequest::default();
-        (request.session, request.context) = (Some(self.session.into()), carried.context);
-        (request.worker, request.warm_up) = (self.worker.to_string(), self.warms_up);
-        request
-    }
-
-    fn read(&self, _answer: Self::Answer) -> Result<(), ConvertError> {
-        Ok(())
-    }
-}
-
-#[derive(Debug, Clone)]
-struct Crashed(SessionId, String);
-
-impl Operation for Crashed {
-    type Output = ();
-    rpc!(Repeatable, holder_service_client::HolderServiceClient.crashed(CrashedRequest) -> HolderResponse);
-
-    fn request(&self, carried: Carried) -> Self::Request {
-        let mut request = v1::CrashedRequest::default();
-        request.run_lock.clone_from(&self.1);
-        (request.session, request.context) = (Some(self.0.into()), carried.context);
-        request
-    }
-
-    fn read(&self, _answer: Self::Answer) -> Result<(), ConvertError> {
-        Ok(())
+impl Call<holder::Stop> {
+    pub(super) fn new(client: &Client, stop: AnnounceStop) -> Self {
+        let request = v1::StopRequest {
+            worker: stop.worker.to_string(),
+            session: Some(stop.session.into()),
+            warm_up: stop.warms_up,
+            context: None,
+        };
+        Self::repeatable(client, holder::Stop(request))
     }
 }

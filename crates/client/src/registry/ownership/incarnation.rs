@@ -9,16 +9,15 @@ use quorate_proto::convert::{Start, WatchEvent};
 use tokio::time::Instant;
 
 use super::{
-    OwnedPartition, OwnershipEvent, holdings::Holdings, is_in_doubt, registration::RETRY_AFTER,
-    releases::Releases,
+    OwnedPartition, OwnershipEvent, calls::report_ready, holdings::Holdings, is_in_doubt,
+    registration::RETRY_AFTER, releases::Releases,
 };
 use crate::{
     call::Call,
     client::Client,
     error::Error,
     internal::when_some,
-    keys::records::Count,
-    registry::policies::ReportReady,
+    keys::records::Range,
     sessions::session::Session,
     streams::watch::{Watch, WatchOptions},
 };
@@ -175,7 +174,7 @@ impl Incarnation {
         Suspension::Confirming(Box::pin(async move {
             loop {
                 lease.confirmed(Duration::ZERO).await;
-                let Err(error) = Call::new(&client, Count::nothing()).await else { return };
+                let Err(error) = Call::read(&client, Range::nothing()).await else { return };
                 log::warn!(%error, "cannot catch up after a suspension; retrying");
                 tokio::time::sleep(RETRY_AFTER).await;
             }
@@ -221,11 +220,10 @@ impl Incarnation {
         }
 
         let partition = id.clone();
-        let client = self.client.clone();
-        let call = ReportReady { partition: partition.clone(), session: self.session.id() };
+        let call = report_ready(&self.client, self.session.id(), id);
 
         self.reports.push(Box::pin(async move {
-            while let Err(error) = Call::new(&client, call.clone()).await {
+            while let Err(error) = call.clone().await {
                 if !is_in_doubt(&error) {
                     log::warn!(%partition, %error, "cannot report the warm-up; the move waits for its timeout");
                     return;

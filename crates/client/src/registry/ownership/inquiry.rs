@@ -11,16 +11,11 @@ use quorate_proto::Reason;
 use tokio::time::sleep;
 
 use super::{
-    calls::GetShare,
+    calls::get_share,
     is_in_doubt,
     lifecycle::{Answer, Question},
 };
-use crate::{
-    call::{Call, log_limit::LogLimit},
-    client::Client,
-    error::Error,
-    internal::when_some,
-};
+use crate::{call::log_limit::LogLimit, client::Client, error::Error, internal::when_some};
 
 /// The pause before a question is repeated. It doubles each time.
 const PAUSE_MIN: Duration = Duration::from_millis(25);
@@ -46,18 +41,13 @@ impl Inquiry {
     }
 
     pub(super) fn ask(&mut self, question: Question) {
-        let client = self.client.clone();
-        let call = GetShare {
-            worker: self.worker.clone(),
-            session: self.session,
-            kept: question.kept.clone(),
-        };
+        let call = get_share(&self.client, &self.worker, self.session, &question.kept);
         let pause = self.pause;
         self.pause = (2 * pause).min(PAUSE_MAX);
 
         let asking = async move {
             sleep(pause).await;
-            let found = Call::new(&client, call).await;
+            let found = call.await;
             (question, found.map(|found| Answer { share: found.value.0, states: found.value.1 }))
         };
         self.asking = Some(asking.boxed());

@@ -22,14 +22,10 @@ use tokio::{
 };
 
 use super::{
-    OwnedPartition, calls::ReportPartitions, holder::HolderOptions, is_in_doubt,
+    OwnedPartition, calls::report_partitions, holder::HolderOptions, is_in_doubt,
     partition::has_ended, registration::RETRY_AFTER,
 };
-use crate::{
-    call::{Call, log_limit::LogLimit},
-    client::Client,
-    internal::when_some,
-};
+use crate::{call::log_limit::LogLimit, client::Client, internal::when_some};
 
 const LOADS_EVERY: Duration = Duration::from_secs(1);
 
@@ -139,12 +135,12 @@ impl Outbox {
 
 async fn send(client: Client, session: SessionId, batch: Vec<Fact>) -> Vec<Fact> {
     let reports = batch.iter().map(|(id, report, _)| (id.clone(), report.clone())).collect();
-    let call = ReportPartitions(session, reports);
+    let call = report_partitions(&client, session, reports);
     let mut log = LogLimit::default();
 
     loop {
         let retry_at = Instant::now() + RETRY_AFTER;
-        match Call::new(&client, call.clone()).await {
+        match call.clone().await {
             Ok(_) => return Vec::new(),
             Err(error) if error.reason() == Some(Reason::SessionExpired) => return Vec::new(),
             Err(error) if is_in_doubt(&error) => {

@@ -13,11 +13,10 @@ use quorate_platform::log;
 use quorate_proto::Reason;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::{calls::Declare, incarnation::Incarnation, is_in_doubt, run_lock::RunLock};
+use super::{calls::declare, incarnation::Incarnation, is_in_doubt, run_lock::RunLock};
 use crate::{
-    call::Call,
     client::Client,
-    cluster::{GetStatus, level},
+    cluster::level,
     error::Error,
     registry::workers::WorkerProfile,
     sessions::session::{Session, SessionOptions},
@@ -82,9 +81,9 @@ impl Registration {
                     lock.end_dead_sessions(&client).await;
                 }
                 let registered = async {
-                    level::check(Call::new(&client, GetStatus)).await?;
+                    level::check(level::any_status(&client)).await?;
                     if !is_declared {
-                        Call::new(&client, Declare(session.id(), abilities.clone())).await?;
+                        declare(&client, session.id(), &abilities).await?;
                         is_declared = true;
                     }
                     // Only now, so that the leader expects this worker back and keeps its partitions for it.

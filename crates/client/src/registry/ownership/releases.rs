@@ -13,8 +13,8 @@ use quorate_core::{
     internal::status::{REPORTS_MAX, Report},
 };
 
-use super::{OwnedPartition, calls::ReportPartitions};
-use crate::{call::Call, client::Client, error::Error, internal::when_some};
+use super::{OwnedPartition, calls::report_partitions};
+use crate::{client::Client, error::Error, internal::when_some};
 
 type Outcomes = Vec<(OwnedPartition, Result<(), Error>)>;
 
@@ -51,8 +51,8 @@ impl Releases {
 async fn send(client: Client, session: SessionId, batch: Vec<OwnedPartition>) -> Outcomes {
     if batch.len() > 1 {
         let report = |one: &OwnedPartition| (one.id().clone(), Report::Stopped(one.epoch()));
-        let call = ReportPartitions(session, batch.iter().map(report).collect());
-        if Call::new(&client, call).await.is_ok() {
+        let call = report_partitions(&client, session, batch.iter().map(report).collect());
+        if call.await.is_ok() {
             return batch.into_iter().map(|partition| (partition, Ok(()))).collect();
         }
     }

@@ -26,10 +26,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Ownership,
-    calls::{Declare, end_dead},
+    calls::{declare, end_dead},
     witness::witness,
 };
-use crate::{call::Call, client::Client};
+use crate::client::Client;
 
 const EXTENSION: &str = "holder";
 const SCOPE_CHARS_MAX: usize = 200;
@@ -98,7 +98,7 @@ impl RunLock {
         self.record(client, session);
         let mut abilities = Abilities::default();
         abilities.run_lock.clone_from(&self.id);
-        if let Err(error) = Call::new(client, Declare(session, abilities)).await {
+        if let Err(error) = declare(client, session, &abilities).await {
             log::info!(%session, %error, "cannot declare the lock file, so a failover after a crash waits for the TTL");
         }
     }

@@ -36,7 +36,7 @@ use self::serials::Serials;
 use crate::{
     call::{Call, Operation},
     client::Client,
-    cluster::GetStatus,
+    cluster::level::any_status,
     config::Endpoint,
     error::Error,
     sessions::session::{
@@ -138,14 +138,14 @@ impl Writes {
                 return Ok(earlier);
             }
         } else {
-            let status = step.limit(Call::new(client, GetStatus));
+            let status = step.limit(any_status(client));
             if let Some(opening) = Opening::prepare(status, ttl, label.clone()).await? {
                 let dedup = DedupSession::new(opening.provisional, Some(opening));
                 return Ok(self.dedup.lock().insert(dedup).clone());
             }
         }
 
-        let open = Call::new(client, OpenSession::new(ttl, label, config.clock.clone()));
+        let open = OpenSession::new(ttl, label, config.clock.clone()).call(client);
         let opened = step.limit(open).await.map_err(Error::before_write)?.value;
         let dedup = DedupSession::new(opened.id, None);
         dedup.keep(client, opened.id, opened.ttl);
@@ -187,7 +187,7 @@ struct Step<'a> {
 }
 
 impl Step<'_> {
-    fn limit<O: Operation>(self, call: Call<O>) -> Call<O> {
+    fn limit<O: Operation, T: Send + 'static>(self, call: Call<O, T>) -> Call<O, T> {
         let call = call.timeout(self.deadline.saturating_duration_since(Instant::now()));
         match self.via {
             Some(endpoint) => call.via(endpoint),

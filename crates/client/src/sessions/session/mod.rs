@@ -38,11 +38,11 @@ pub(crate) use self::{
     keeper::Keeper,
     lease::{Lease, validity},
     opening::{Opening, Unclaimed},
-    remote::{OpenSession, close, close_in_background},
+    remote::{OpenSession, close, close_in_background, close_request},
     waiting::Retries,
 };
 use crate::{
-    call::{Call, endpoint_pool::EndpointPool, log_limit::LogLimit, watermark::Watermark},
+    call::{endpoint_pool::EndpointPool, log_limit::LogLimit, watermark::Watermark},
     client::Client,
     config::ClientConfig,
     error::{Error, ErrorKind},
@@ -122,7 +122,7 @@ impl Client {
         let job = self.link().embedding.job.clone().unwrap_or_else(own_job);
         let operation = OpenSession::new(ttl, label, clock).held_by(job);
         let t0 = operation.sent_at();
-        let opened = Call::new(self, operation).await.map_err(Error::before_write)?.value;
+        let opened = operation.call(self).await.map_err(Error::before_write)?.value;
         Ok(self.keep_session(opened.id, opened.ttl, margin, t0.get()))
     }
 

@@ -22,12 +22,15 @@ use quorate_proto::{internal::InHeader as _, v1};
 use rand::RngExt as _;
 use tonic::metadata::MetadataMap;
 
-use super::{OpenSession, close, remote::millis};
+use super::{
+    OpenSession, close,
+    remote::{OpenedSession, millis},
+};
 use crate::{
     call::Call,
     client::Client,
     cluster::{
-        GetStatus,
+        StatusCall,
         level::{self, Support},
     },
     error::Error,
@@ -48,7 +51,7 @@ impl Opening {
     /// # Errors
     /// Fails like [`level::check`].
     pub(crate) async fn prepare(
-        status: Call<GetStatus>,
+        status: StatusCall,
         ttl: Duration,
         label: String,
     ) -> Result<Option<Arc<Self>>, Error> {
@@ -78,10 +81,10 @@ impl Opening {
 
     /// Returns the call that opens the session, or finds it. That fails with the reason `SESSION_EXPIRED` if the session has
     /// ended, or can no longer be opened.
-    pub(crate) fn open(self: &Arc<Self>, client: &Client) -> Call<OpenSession> {
+    pub(crate) fn open(self: &Arc<Self>, client: &Client) -> Call<OpenSession, OpenedSession> {
         let clock = client.config().clock.clone();
         let operation = OpenSession::new(self.ttl(), self.message.label.clone(), clock);
-        Call::new(client, operation).opening(self.clone())
+        operation.call(client).opening(self.clone())
     }
 
     /// Returns the session's id. Asks for it if no response has named it.

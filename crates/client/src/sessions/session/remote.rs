@@ -11,14 +11,15 @@ use std::{
 use quorate_core::{Job, SessionId};
 use quorate_platform::{log, task::inherit};
 use quorate_proto::{
-    ConvertError,
+    convert::write::required_session,
+    rpc::session,
     v1::{self, session_service_client::SessionServiceClient},
 };
 use tokio::time::timeout;
 
 use super::{Clock, Link, has_ended};
 use crate::{
-    call::{Call, Carried, Operation, endpoint_pool::TriedEndpoints, rpc},
+    call::{Call, Carried, Operation, endpoint_pool::TriedEndpoints},
     client::Client,
     error::Error,
 };
@@ -70,31 +71,27 @@ impl OpenSession {
     pub(crate) fn sent_at(&self) -> SentAt {
         self.sent_at.clone()
     }
+
+    pub(crate) fn call(self, client: &Client) -> Call<Self, OpenedSession> {
+        Call::repeatable(client, self).decode(|response| {
+            let id = required_session(response.session, "session")?;
+            Ok(OpenedSession { id, ttl: Duration::from_millis(response.ttl_ms) })
+        })
+    }
 }
 
 impl Operation for OpenSession {
-    type Output = OpenedSession;
-    rpc!(
-        Repeatable,
-        session_service_client::SessionServiceClient.open(OpenSessionRequest)
-            -> OpenSessionResponse
-    );
+    type Rpc = session::Open;
 
-    fn request(&self, carried: Carried) -> v1::OpenSessionRequest {
+    fn message(&self, carried: Carried) -> v1::OpenSessionRequest {
         self.sent_at.set(self.clock.now());
-        let ttl_ms = millis(self.ttl);
         v1::OpenSessionRequest {
-            ttl_ms,
+            ttl_ms: millis(self.ttl),
             label: self.label.clone(),
             protect: true,
             job: self.job.clone().map(Into::into),
             context: carried.context,
         }
-    }
-
-    fn read(&self, answer: v1::OpenSessionResponse) -> Result<OpenedSession, ConvertError> {
-        let id = answer.session.ok_or_else(|| ConvertError::new("session", "required"))?.into();
-        Ok(OpenedSession { id, ttl: Duration::from_millis(answer.ttl_ms) })
     }
 }
 
@@ -102,33 +99,14 @@ pub(super) fn millis(ttl: Duration) -> u64 {
     u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Closes a session.
-#[derive(Debug, Clone)]
-struct CloseSession {
-    id: SessionId,
-}
-
-impl Operation for CloseSession {
-    type Output = ();
-    rpc!(
-        Repeatable,
-        session_service_client::SessionServiceClient.close(CloseSessionRequest)
-            -> CloseSessionResponse
-    );
-
-    fn request(&self, carried: Carried) -> v1::CloseSessionRequest {
-        let session = Some(self.id.into());
-        v1::CloseSessionRequest { session, holder_stopped: true, context: carried.context }
-    }
-
-    fn read(&self, _answer: v1::CloseSessionResponse) -> Result<(), ConvertError> {
-        Ok(())
-    }
+/// Returns the request that closes a session whose holder has stopped.
+pub(crate) fn close_request(id: SessionId) -> v1::CloseSessionRequest {
+    v1::CloseSessionRequest { session: Some(id.into()), holder_stopped: true, context: None }
 }
 
 /// Closes a session. Succeeds if it has already ended.
 pub(crate) async fn close(client: &Client, id: SessionId) -> Result<(), Error> {
-    match Call::new(client, CloseSession { id }).await {
+    match Call::repeatable(client, session::Close(close_request(id))).await {
         Ok(_) => Ok(()),
         Err(error) if has_ended(&error) => Ok(()),
         Err(error) => Err(error),
@@ -143,9 +121,8 @@ pub(crate) fn close_in_background(link: &Arc<Link>, id: SessionId) {
     runtime.spawn(inherit(async move {
         let connection = link.pool.connection(link.pool.pick_again(&mut TriedEndpoints::default()));
         let mut service = SessionServiceClient::new(connection.channel.clone());
-        let context = link.config.audit(None);
         let request =
-            v1::CloseSessionRequest { session: Some(id.into()), holder_stopped: true, context };
+            v1::CloseSessionRequest { context: link.config.audit(None), ..close_request(id) };
         let closed = timeout(link.config.attempt_timeout, service.close(request)).await;
         if !matches!(closed, Ok(Ok(_))) {
             log::debug!(session = %id, "cannot close the session; it will expire");

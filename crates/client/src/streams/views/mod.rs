@@ -7,49 +7,53 @@ mod pages;
 pub(crate) mod watch;
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
 pub use quorate_core::streams::view::{Endpoint, Grant, Path, PathId, Route, RouteState};
 use quorate_core::{ConnectionState, Name, PartitionId, Revision};
-use quorate_proto::{ConvertError, v1};
+use quorate_proto::{
+    ConvertError,
+    convert::each,
+    rpc::{connection, partition, resource},
+    v1,
+};
 
 use self::pages::{Only, Query, ViewList};
 use crate::{
-    call::{Call, Carried, Operation, Read, Response, rpc},
+    call::{Call, Carried, Operation, RequestOf, ResponseOf},
     client::Client,
-    error::Error,
+    connections::state_numbers,
 };
 
 impl Client {
     /// Lists who serves each partition of a network, or of all that the caller may read. Fails with kind `NotFound` if
     /// the network does not exist.
-    pub fn list_routes(&self, network: Option<&Name>) -> Call<ListRoutes> {
-        Call::new(self, ListRoutes(Query::within(network)))
+    pub fn list_routes(&self, network: Option<&Name>) -> Call<ListRoutes, Vec<Route>> {
+        pages::list(self, ListRoutes(Query::within(network)))
     }
 
     /// Lists the allocations of a pool, or of all that the caller may read, with their units and holders. Fails with
     /// kind `NotFound` if the pool does not exist.
-    pub fn list_grants(&self, pool: Option<&Name>) -> Call<ListGrants> {
-        Call::new(self, ListGrants(Query::within(pool)))
+    pub fn list_grants(&self, pool: Option<&Name>) -> Call<ListGrants, Vec<Grant>> {
+        pages::list(self, ListGrants(Query::within(pool)))
     }
 
     /// Lists the connections that begin or end in a shard set or network, or all that the caller may read, with both ends.
     /// Fails with kind `NotFound` if it does not exist. Two connected sets have one for each pair of their shards, so narrow
     /// the list or set a limit.
-    pub fn list_paths(&self, network: Option<&Name>) -> Call<ListPaths> {
-        Call::new(self, ListPaths(Query::within(network)))
+    pub fn list_paths(&self, network: Option<&Name>) -> Call<ListPaths, Vec<Path>> {
+        pages::list(self, ListPaths(Query::within(network)))
     }
 }
 
 macro_rules! lists {
     ($(
         $(#[$doc:meta])+
-        $list:ident: $rows:ident of $row:ident by $id:ident, from $request:ident, { $($procedure:tt)+ }
+        $list:ident = $rpc:ty: $rows:ident of $row:ident by $id:ident, from $request:ident;
     )+) => {$(
         $(#[$doc])+
         #[derive(Debug, Clone)]
         pub struct $list(Query);
 
-        impl Call<$list> {
+        impl Call<$list, Vec<$row>> {
             /// Reads the rows as of a past revision, where 0 means the present. Fails with reason `COMPACTED` if the
             /// history no longer has it.
             pub fn at_revision(mut self, revision: Revision) -> Self {
@@ -58,13 +62,10 @@ macro_rules! lists {
             }
         }
 
-        impl Read for $list {}
-
         impl Operation for $list {
-            type Output = Vec<$row>;
-            rpc!(Read, $($procedure)+);
+            type Rpc = $rpc;
 
-            fn request(&self, carried: Carried) -> Self::Request {
+            fn message(&self, carried: Carried) -> RequestOf<Self> {
                 let mut request = $request(&self.0);
                 request.at_revision = self.0.at_revision.get();
                 request.page_size = pages::PAGE_SIZE;
@@ -72,27 +73,22 @@ macro_rules! lists {
                 request.read = Some(carried.read.into());
                 request
             }
-
-            fn read(&self, answer: Self::Answer) -> Result<Self::Output, ConvertError> {
-                answer.$rows.into_iter().map(TryInto::try_into).collect()
-            }
-
-            fn run_call(call: Call<Self>) -> BoxFuture<'static, Result<Response<Self::Output>, Error>> {
-                Box::pin(async move {
-                    let mut found = pages::all::<Self, $row>(call).await?;
-                    found.value.sort_by(|a, b| a.$id.cmp(&b.$id));
-                    Ok(found)
-                })
-            }
         }
 
         impl ViewList for $list {
+            type Row = $row;
+
             fn query(&mut self) -> &mut Query {
                 &mut self.0
             }
 
-            fn next_page_token(answer: &Self::Answer) -> String {
-                answer.next_page_token.clone()
+            fn page(response: ResponseOf<Self>) -> Result<(Vec<$row>, String), ConvertError> {
+                let rows = each(response.$rows, stringify!($rows), TryInto::try_into)?;
+                Ok((rows, response.next_page_token))
+            }
+
+            fn sort(rows: &mut [$row]) {
+                rows.sort_by(|a, b| a.$id.cmp(&b.$id));
             }
         }
     )+};
@@ -100,21 +96,15 @@ macro_rules! lists {
 
 lists! {
     /// Lists routes.
-    ListRoutes: routes of Route by partition, from routes_request, {
-        partition_service_client::PartitionServiceClient.list_routes(ListRoutesRequest) -> ListRoutesResponse
-    }
+    ListRoutes = partition::ListRoutes: routes of Route by partition, from routes_request;
     /// Lists grants.
-    ListGrants: grants of Grant by id, from grants_request, {
-        resource_service_client::ResourceServiceClient.list_grants(ListGrantsRequest) -> ListGrantsResponse
-    }
+    ListGrants = resource::ListGrants: grants of Grant by id, from grants_request;
     /// Lists paths.
-    ListPaths: paths of Path by connection, from paths_request, {
-        connection_service_client::ConnectionServiceClient.list_paths(ListPathsRequest) -> ListPathsResponse
-    }
+    ListPaths = connection::ListPaths: paths of Path by connection, from paths_request;
 }
 
 /// Each of these filters replaces the others.
-impl Call<ListRoutes> {
+impl Call<ListRoutes, Vec<Route>> {
     /// Keeps only the route of a partition.
     pub fn of_partition(mut self, partition: &PartitionId) -> Self {
         self.operation.0.only = Only::Partition(partition.clone());
@@ -134,7 +124,7 @@ impl Call<ListRoutes> {
     }
 }
 
-impl Call<ListGrants> {
+impl Call<ListGrants, Vec<Grant>> {
     /// Keeps only the allocations of a tenant.
     pub fn of_tenant(mut self, tenant: &Name) -> Self {
         self.operation.0.only = Only::Tenant(tenant.clone());
@@ -143,7 +133,7 @@ impl Call<ListGrants> {
 }
 
 /// Each filter whose name begins with `of` replaces the others.
-impl Call<ListPaths> {
+impl Call<ListPaths, Vec<Path>> {
     /// Keeps only the paths in one of these states, where `None` is pending. An empty list keeps all.
     pub fn in_states(mut self, states: impl IntoIterator<Item = Option<ConnectionState>>) -> Self {
         self.operation.0.states = states.into_iter().collect();
@@ -201,8 +191,6 @@ fn grants_request(query: &Query) -> v1::ListGrantsRequest {
 fn paths_request(query: &Query) -> v1::ListPathsRequest {
     use v1::list_paths_request::Only as Message;
 
-    let number =
-        |state: Option<ConnectionState>| state.map_or(v1::ConnectionState::Pending, Into::into);
     v1::ListPathsRequest {
         network: query.parent_text(),
         only: match &query.only {
@@ -211,7 +199,7 @@ fn paths_request(query: &Query) -> v1::ListPathsRequest {
             Only::Connection(id) => Some(Message::Connection(id.to_string())),
             Only::All | Only::Key(_) | Only::Tenant(_) => None,
         },
-        states: query.states.iter().map(|state| number(*state).into()).collect(),
+        states: state_numbers(&query.states),
         ..Default::default()
     }
 }

@@ -4,16 +4,20 @@
 //! snapshot of a watch instead.
 
 use bytes::Bytes;
+use prost::Message;
 use quorate_core::{
     ConnectionState, Filter, Key, Kind, Name, PartitionId, Record, RecordValue, Revision,
     internal::view::shard_of_key, streams::view::PathId,
 };
-use quorate_proto::{ConvertError, ErrorDetails, Reason, convert::Header, v1};
-use tonic::Status;
+use quorate_proto::{
+    ConvertError, ErrorDetails, Reason,
+    convert::{Header, name_or_empty},
+    rpc::Rpc,
+};
 
 use super::watch::{load_snapshot, view_filter, watch_from_snapshot};
 use crate::{
-    call::{Call, Carried, Operation, Response, Safety, sent_mark::MarkingChannel},
+    call::{Call, Operation, Response, ResponseOf, Safety},
     client::Client,
     error::{Effect, Error},
     streams::mirror::Mirror,
@@ -47,50 +51,30 @@ pub(super) enum Only {
 }
 
 /// The list of a view.
-pub(super) trait ViewList: Operation {
+pub(super) trait ViewList: Operation<Rpc: Rpc<Response: Message + Default>> {
+    type Row: RecordValue + Clone + Send;
+
     fn query(&mut self) -> &mut Query;
-    fn next_page_token(answer: &Self::Answer) -> String;
+    /// Returns the rows of a page, and the token of the next.
+    fn page(response: ResponseOf<Self>) -> Result<(Vec<Self::Row>, String), ConvertError>;
+    /// Sorts rows by id.
+    fn sort(rows: &mut [Self::Row]);
 }
 
-/// Reads one page. Its result has the token of the next.
-#[derive(Clone)]
-struct Page<O, const IS_CURRENT: bool>(O);
-
-impl<O: ViewList, const IS_CURRENT: bool> Operation for Page<O, IS_CURRENT> {
-    // Any other page may be older than what this client has seen.
-    const SAFETY: Safety = if IS_CURRENT { Safety::Read } else { Safety::Probe };
-    type Request = O::Request;
-    type Answer = O::Answer;
-    type Output = (O::Output, String);
-
-    fn request(&self, carried: Carried) -> Self::Request {
-        self.0.request(carried)
-    }
-
-    fn send(
-        channel: MarkingChannel,
-        message_bytes_max: usize,
-        request: tonic::Request<Self::Request>,
-    ) -> impl Future<Output = Result<tonic::Response<Self::Answer>, Status>> + Send {
-        O::send(channel, message_bytes_max, request)
-    }
-
-    fn header(answer: &Self::Answer) -> Option<v1::ResponseHeader> {
-        O::header(answer)
-    }
-
-    fn read(&self, answer: Self::Answer) -> Result<Self::Output, ConvertError> {
-        let token = O::next_page_token(&answer);
-        Ok((self.0.read(answer)?, token))
-    }
+/// Returns the call that reads all rows, sorted by id.
+pub(super) fn list<O: ViewList>(client: &Client, list: O) -> Call<O, Vec<O::Row>> {
+    let call = Call::read(client, list).decode(|response| Ok(O::page(response)?.0));
+    call.with_runner(|call| {
+        Box::pin(async move {
+            let mut found = all(call).await?;
+            O::sort(&mut found.value);
+            Ok(found)
+        })
+    })
 }
 
 /// Returns all rows, in key order.
-pub(super) async fn all<O, R>(mut call: Call<O>) -> Result<Response<Vec<R>>, Error>
-where
-    O: ViewList<Output = Vec<R>>,
-    R: RecordValue + Clone + Send,
-{
+async fn all<O: ViewList>(mut call: Call<O, Vec<O::Row>>) -> Result<Response<Vec<O::Row>>, Error> {
     let query = call.operation.query().clone();
     let is_current = query.at_revision == Revision(0);
     match pages(&call, is_current, query.limit).await {
@@ -98,35 +82,31 @@ where
         result => return result,
     }
 
-    let Response { header, value } = Box::pin(query.snapshot(&call.client, R::KIND)).await?;
-    Ok(Response { header, value: value.iter().filter_map(R::of).cloned().collect() })
+    let Response { header, value } = Box::pin(query.snapshot(&call.client, O::Row::KIND)).await?;
+    Ok(Response { header, value: value.iter().filter_map(O::Row::of).cloned().collect() })
 }
 
-async fn pages<O, R>(
-    call: &Call<O>,
+async fn pages<O: ViewList>(
+    call: &Call<O, Vec<O::Row>>,
     is_current: bool,
     limit: usize,
-) -> Result<Response<Vec<R>>, Error>
-where
-    O: ViewList<Output = Vec<R>>,
-    R: Send + 'static,
-{
-    let past_page = |token: String| {
+) -> Result<Response<Vec<O::Row>>, Error> {
+    let read_page = |safety, token| {
         let mut list = call.operation.clone();
         list.query().page_token = token;
-        call.step(Call::new(&call.client, Page::<O, false>(list)))
+        call.step(Call::unary(&call.client, safety, list).decode(O::page))
     };
-    let Response { header, value: (mut rows, mut token) } = match is_current {
-        true => call.step(Call::new(&call.client, Page::<O, true>(call.operation.clone()))).await?,
-        false => past_page(String::new()).await?,
-    };
+    // All pages but the first of a current list may be older than what this client has seen.
+    let safety = if is_current { Safety::Read } else { Safety::Probe };
+    let Response { header, value: (mut rows, mut token) } =
+        read_page(safety, String::new()).await?;
     call.client
         .watermark()
         .observe(&header)
         .map_err(|it| Error::wrong_cluster(Effect::None, it))?;
 
     while !token.is_empty() && rows.len() < limit {
-        let (page, next) = past_page(token).await?.value;
+        let (page, next) = read_page(Safety::Probe, token).await?.value;
         rows.extend(page);
         token = next;
     }
@@ -160,7 +140,7 @@ impl Query {
     }
 
     pub(super) fn parent_text(&self) -> String {
-        self.parent.as_ref().map(ToString::to_string).unwrap_or_default()
+        name_or_empty(self.parent.as_ref())
     }
 
     async fn snapshot(&self, client: &Client, kind: Kind) -> Result<Response<Vec<Record>>, Error> {

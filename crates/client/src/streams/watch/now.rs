@@ -21,14 +21,14 @@ use futures::FutureExt as _;
 use quorate_core::Revision;
 use quorate_platform::task::inherit;
 use quorate_proto::{
-    ConvertError,
     convert::{Header, ResumeToken},
+    rpc::store,
     v1,
 };
 use tokio::task::JoinHandle;
 
 use crate::{
-    call::{Call, Carried, Operation, Response, direct, in_flight::InFlight, rpc},
+    call::{Call, Response, direct, in_flight::InFlight},
     client::Client,
     error::Error,
     internal::has_seen_cluster,
@@ -97,7 +97,10 @@ impl Drop for Now {
 
 impl Moment {
     async fn ask(self, client: Client) -> Result<ResumeToken, Error> {
-        let Response { header, value: timeline } = Call::new(&client, Timeline).await?;
+        // The read is linearizable, so that no lagging coordinator responds.
+        let call = Call::read(&client, store::Timeline(Default::default()));
+        let Response { header, value: timeline } =
+            call.decode(|response| Ok(response.revisions)).await?;
         let elapsed = client.config().clock.now().saturating_sub(self.time);
         Ok(self.start(header, applied_before(&timeline, elapsed)))
     }
@@ -115,23 +118,6 @@ fn applied_before(timeline: &[v1::AppliedRevision], elapsed: Duration) -> Revisi
     let elapsed_max = elapsed.saturating_add(elapsed / DRIFT_DIVISOR);
     let last = timeline.iter().rfind(|applied| Duration::from_micros(applied.age_us) > elapsed_max);
     last.map_or(Revision(0), |applied| Revision(applied.revision))
-}
-
-/// Reads when a coordinator applied which revisions. It is linearizable, so that no lagging coordinator responds.
-#[derive(Debug, Clone)]
-struct Timeline;
-
-impl Operation for Timeline {
-    type Output = Vec<v1::AppliedRevision>;
-    rpc!(Read, store_service_client::StoreServiceClient.timeline(TimelineRequest) -> TimelineResponse);
-
-    fn request(&self, carried: Carried) -> Self::Request {
-        v1::TimelineRequest { read: Some(carried.read.into()) }
-    }
-
-    fn read(&self, answer: Self::Answer) -> Result<Self::Output, ConvertError> {
-        Ok(answer.revisions)
-    }
 }
 
 #[cfg(test)]

@@ -70,7 +70,7 @@ impl From<ConvertError> for Rejection {
 }
 
 /// Extends the field path of a conversion error.
-pub(crate) trait Within<T> {
+pub trait Within<T> {
     /// Prefixes the error's field with `outer.`.
     fn within(self, outer: &str) -> Result<T, ConvertError>;
     /// Prefixes the error's field with `outer[index].`.
@@ -88,8 +88,16 @@ impl<T> Within<T> for Result<T, ConvertError> {
 }
 
 /// Unwraps a required field.
-pub(crate) fn required<T>(value: Option<T>, field: &str) -> Result<T, ConvertError> {
+pub fn required<T>(value: Option<T>, field: &str) -> Result<T, ConvertError> {
     value.ok_or_else(|| ConvertError::new(field, "required"))
+}
+
+/// Decodes the required message in `field`.
+pub fn nested<M, T>(message: Option<M>, field: &str) -> Result<T, ConvertError>
+where
+    T: TryFrom<M, Error = ConvertError>,
+{
+    T::try_from(required(message, field)?).within(field)
 }
 
 /// Decodes an enum number, and fails if it is unknown.
@@ -101,7 +109,7 @@ pub(crate) fn decode_enum<T>(
 }
 
 /// Converts every item. An error includes the item's index.
-pub(crate) fn each<T, U>(
+pub fn each<T, U>(
     items: Vec<T>,
     field: &str,
     convert: impl Fn(T) -> Result<U, ConvertError>,
@@ -119,6 +127,17 @@ pub fn optional_name(text: &str, field: &str) -> Result<Option<Name>, ConvertErr
 #[must_use]
 pub fn name_or_empty(name: Option<&Name>) -> String {
     name.map(|name| name.as_str().to_owned()).unwrap_or_default()
+}
+
+/// Encodes an optional name or id. `None` becomes an empty string.
+#[must_use]
+pub fn text_or_empty(value: Option<&impl ToString>) -> String {
+    value.map(ToString::to_string).unwrap_or_default()
+}
+
+/// Encodes names or ids.
+pub fn texts(values: impl IntoIterator<Item: ToString>) -> Vec<String> {
+    values.into_iter().map(|value| value.to_string()).collect()
 }
 
 /// Parses a name. An error refers to `field`, or to the enclosing message if `field` is empty.

@@ -113,7 +113,11 @@ async fn ask(way: Way, asked: Asked) -> End {
     }
 }
 
-fn route<O: Operation>(call: Call<O>, via: Option<MemberId>, limit: Duration) -> Call<O> {
+fn route<O: Operation, T: Send + 'static>(
+    call: Call<O, T>,
+    via: Option<MemberId>,
+    limit: Duration,
+) -> Call<O, T> {
     match via.and_then(|id| Endpoint::parse(&address(id).client).ok()) {
         Some(endpoint) => call.via(&endpoint).timeout(limit),
         None => call.timeout(limit),

@@ -26,7 +26,7 @@ use std::{ops::Range, time::Duration};
 use bytes::Bytes;
 use futures::{FutureExt as _, future::BoxFuture};
 use quorate_client::{Call, ClientConfig, FirstEndpoint, WriteOutcome, keys::transaction::Commit};
-use quorate_core::Name;
+use quorate_core::{Name, TransactionReply};
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tokio::time::{Instant, sleep};
 
@@ -151,7 +151,11 @@ impl Run {
     }
 
     /// Commits a transaction, and records the call.
-    fn commit(&self, asked: Asked, call: Call<Commit>) -> impl Future<Output = End> + use<> {
+    fn commit(
+        &self,
+        asked: Asked,
+        call: Call<Commit, TransactionReply>,
+    ) -> impl Future<Output = End> + use<> {
         self.scene.story.record(self.number, asked, async {
             match call.await {
                 Ok(done) => End::Done {
