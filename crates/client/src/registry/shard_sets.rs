@@ -251,6 +251,18 @@ impl Call<partition::DeleteShardSet, ChangedShardSet> {
     }
 }
 
+/// Tells the cluster which options a starting worker's code asks for. It applies those that differ from what workers asked for
+/// last. Below feature level 13, it applies them all.
+pub fn declare_options(
+    client: &Client,
+    set: &Name,
+    options: ShardSetOptions,
+) -> Call<partition::UpdateShardSet, ChangedShardSet> {
+    let mut call = client.update_shard_set(set, options).idempotent();
+    call.operation.0.from_worker = true;
+    call
+}
+
 fn run_create(call: Call<partition::CreateShardSet, ChangedShardSet>) -> Running<ChangedShardSet> {
     let v1::CreateShardSetRequest { needs, requires, pool, tenant, named, .. } = &call.operation.0;
     let is_plain = needs.is_empty() && requires.is_empty() && pool.is_empty() && tenant.is_empty();
