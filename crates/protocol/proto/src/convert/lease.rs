@@ -3,7 +3,9 @@
 use quorate_core::{AllocationStatus, Job, PoolChange, PoolUnits, RevocationCause, TenantChange};
 
 use super::{
-    ConvertError, Within, decode_enum, name,
+    ConvertError, Within, decode_enum,
+    fields::fields,
+    name,
     needs::{amounts, by_name, by_text, read_amounts, read_units, unit_names},
     record::resources,
 };
@@ -53,21 +55,7 @@ impl TryFrom<v1::AllocationStatus> for AllocationStatus {
     }
 }
 
-impl From<&PoolUnits> for v1::PoolUnits {
-    fn from(pool: &PoolUnits) -> Self {
-        Self { units: unit_names(&pool.units) }
-    }
-}
-
-impl TryFrom<v1::PoolUnits> for PoolUnits {
-    type Error = ConvertError;
-
-    fn try_from(message: v1::PoolUnits) -> Result<Self, ConvertError> {
-        let mut pool = Self::default();
-        pool.units = read_units(message.units, "units")?;
-        Ok(pool)
-    }
-}
+fields!(PoolUnits = v1::PoolUnits { units, .. });
 
 /// Without a name and a context.
 impl From<&PoolChange> for v1::ChangePoolRequest {

@@ -9,6 +9,7 @@
 pub mod access;
 mod alert;
 pub mod connection;
+mod fields;
 pub mod header;
 pub mod key;
 mod lease;
@@ -57,6 +58,7 @@ impl ConvertError {
     pub fn within(self, outer: &str) -> Self {
         let field = match self.field.as_str() {
             "" => outer.to_owned(),
+            index if index.starts_with('[') => format!("{outer}{index}"),
             inner => format!("{outer}.{inner}"),
         };
         Self { field, ..self }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use quorate_core::{Holding, Name, PartitionNeeds, internal::lease::Units};
 
-use super::{ConvertError, name, name_or_empty, optional_name};
+use super::{ConvertError, fields::fields, name};
 use crate::v1;
 
 /// Encodes amounts by resource. An amount of 0 is kept, since it removes the resource in a change.
@@ -56,45 +56,13 @@ pub(super) fn by_name<T, U>(
     map.into_iter().map(|(text, item)| Ok((name(&text, field)?, value(item)))).collect()
 }
 
-impl From<&PartitionNeeds> for v1::PartitionNeeds {
-    fn from(own: &PartitionNeeds) -> Self {
-        Self { needs: amounts(&own.needs), requires: own.requires.clone() }
-    }
-}
+fields!(PartitionNeeds = v1::PartitionNeeds { needs, requires, .. });
 
-impl TryFrom<v1::PartitionNeeds> for PartitionNeeds {
-    type Error = ConvertError;
-
-    fn try_from(message: v1::PartitionNeeds) -> Result<Self, ConvertError> {
-        let mut own = Self::default();
-        own.needs = read_amounts(message.needs, "needs")?;
-        own.requires = message.requires;
-        Ok(own)
-    }
-}
-
-impl From<&Holding> for v1::Holding {
-    fn from(holding: &Holding) -> Self {
-        Self {
-            worker: name_or_empty(holding.worker.as_ref()),
-            pool_units: unit_names(&holding.pool_units),
-            worker_units: unit_names(&holding.worker_units),
-            outdated: holding.is_outdated,
-            revoked_until_ms: holding.revoked_until_ms,
-        }
-    }
-}
-
-impl TryFrom<v1::Holding> for Holding {
-    type Error = ConvertError;
-
-    fn try_from(message: v1::Holding) -> Result<Self, ConvertError> {
-        let mut holding = Self::default();
-        holding.worker = optional_name(&message.worker, "worker")?;
-        holding.pool_units = read_units(message.pool_units, "pool_units")?;
-        holding.worker_units = read_units(message.worker_units, "worker_units")?;
-        holding.is_outdated = message.outdated;
-        holding.revoked_until_ms = message.revoked_until_ms;
-        Ok(holding)
-    }
-}
+fields!(Holding = v1::Holding {
+    worker,
+    pool_units,
+    worker_units,
+    is_outdated as outdated,
+    revoked_until_ms,
+    ..
+});

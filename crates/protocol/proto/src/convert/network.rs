@@ -9,8 +9,11 @@ use quorate_core::{
 };
 
 use super::{
-    ConvertError, Within, decode_enum, each, header::Header, name, name_or_empty, optional_name,
-    record::resources, required,
+    ConvertError, Within, decode_enum, each,
+    fields::{fields, message_field},
+    header::Header,
+    name, name_or_empty, nested, optional_name,
+    record::resources,
 };
 use crate::v1;
 
@@ -40,6 +43,8 @@ impl TryFrom<v1::NetworkSpec> for NetworkSpec {
         })
     }
 }
+
+message_field!(NetworkSpec = v1::NetworkSpec);
 
 impl From<&Process> for v1::Process {
     fn from(process: &Process) -> Self {
@@ -74,24 +79,7 @@ impl TryFrom<v1::Process> for Process {
     }
 }
 
-impl From<&ProcessEdge> for v1::ProcessEdge {
-    fn from(edge: &ProcessEdge) -> Self {
-        Self {
-            from: edge.from.as_str().to_owned(),
-            to: edge.to.as_str().to_owned(),
-            rate: edge.rate,
-        }
-    }
-}
-
-impl TryFrom<v1::ProcessEdge> for ProcessEdge {
-    type Error = ConvertError;
-
-    fn try_from(edge: v1::ProcessEdge) -> Result<Self, ConvertError> {
-        let (from, to) = (name(&edge.from, "from")?, name(&edge.to, "to")?);
-        Ok(Self { from, to, rate: edge.rate })
-    }
-}
+fields!(ProcessEdge = v1::ProcessEdge { from, to, rate });
 
 impl From<&PartitionPolicy> for v1::PartitionPolicy {
     fn from(policy: &PartitionPolicy) -> Self {
@@ -138,7 +126,7 @@ impl TryFrom<v1::ApplyNetworkRequest> for (Name, NetworkSpec) {
 /// # Errors
 /// [`ConvertError`] if the spec is absent or malformed.
 pub fn network_spec(spec: Option<v1::NetworkSpec>) -> Result<NetworkSpec, ConvertError> {
-    required(spec, "spec")?.try_into().within("spec")
+    nested(spec, "spec")
 }
 
 impl From<&NetworkOptions> for v1::NetworkOptions {
@@ -229,36 +217,16 @@ fn sum_rate(edges: &[ProcessEdge]) -> u64 {
     edges.iter().fold(0, |sum, edge| sum.saturating_add(edge.rate))
 }
 
-impl From<&NetworkNumbers> for v1::NetworkSummary {
-    fn from(numbers: &NetworkNumbers) -> Self {
-        Self {
-            name: numbers.name.as_str().to_owned(),
-            generation: numbers.generation.get(),
-            processes: numbers.processes,
-            partitions: numbers.partitions,
-            connections: numbers.connections,
-            edges: numbers.edges,
-            cut_rate: numbers.cut_rate,
-            total_rate: numbers.total_rate,
-            strategy: numbers.strategy.as_str().to_owned(),
-        }
+fields!(
+    NetworkNumbers = v1::NetworkSummary {
+        name,
+        generation,
+        processes,
+        partitions,
+        connections,
+        edges,
+        cut_rate,
+        total_rate,
+        strategy,
     }
-}
-
-impl TryFrom<v1::NetworkSummary> for NetworkNumbers {
-    type Error = ConvertError;
-
-    fn try_from(summary: v1::NetworkSummary) -> Result<Self, ConvertError> {
-        Ok(Self {
-            name: name(&summary.name, "name")?,
-            generation: Generation(summary.generation),
-            processes: summary.processes,
-            partitions: summary.partitions,
-            connections: summary.connections,
-            edges: summary.edges,
-            cut_rate: summary.cut_rate,
-            total_rate: summary.total_rate,
-            strategy: name(&summary.strategy, "strategy")?,
-        })
-    }
-}
+);

@@ -1,7 +1,7 @@
 //! Plans, layouts and explanations.
 
 use quorate_core::{
-    Key, Name, PartitionId, Revision,
+    Key, PartitionId, Revision,
     registry::plan::{
         Alternative, Basis, EvacuationCause, Explanation, GranularityLimit, Layout, Move,
         MoveReason, Obstacle, Occupancy, PartitionLayout, PlacementReason, Plan, ProcessMove,
@@ -10,7 +10,10 @@ use quorate_core::{
 };
 
 use super::{
-    ConvertError, Within, decode_enum, each, name, record::resources, required, write::partition_id,
+    ConvertError, Within, decode_enum, each,
+    fields::{Field, fields, message_field},
+    name, nested, optional_name,
+    write::partition_id,
 };
 use crate::v1;
 
@@ -25,13 +28,8 @@ impl From<&Plan> for v1::Plan {
             key: Some(key.clone().into()),
             modified: modified.get(),
         };
-        let target = |it: &Occupancy| v1::Occupancy {
-            worker: it.worker.to_string(),
-            partitions: it.partitions,
-            newest: it.newest.get(),
-        };
         Self {
-            targets: plan.basis.targets.iter().map(target).collect(),
+            targets: plan.basis.targets.iter().map(Into::into).collect(),
             basis: plan.basis.records.iter().map(record).collect(),
             before: Some((&plan.before).into()),
             after: Some((&plan.after).into()),
@@ -46,26 +44,24 @@ impl TryFrom<v1::Plan> for Plan {
 
     fn try_from(plan: v1::Plan) -> Result<Self, ConvertError> {
         let record = |record: v1::BasisRecord| {
-            let key = required(record.key, "key")?.try_into().within("key")?;
+            let key = nested(record.key, "key")?;
             Ok((key, Revision(record.modified)))
-        };
-        let target = |it: v1::Occupancy| {
-            let (worker, newest) = (name(&it.worker, "worker")?, Revision(it.newest));
-            Ok(Occupancy { worker, partitions: it.partitions, newest })
         };
         let wave = |wave: v1::Wave| each(wave.moves, "moves", TryInto::try_into);
         Ok(Self {
             basis: Basis {
                 records: each(plan.basis, "basis", record)?,
-                targets: each(plan.targets, "targets", target)?,
+                targets: each(plan.targets, "targets", TryInto::try_into)?,
             },
-            before: required(plan.before, "before")?.try_into().within("before")?,
-            after: required(plan.after, "after")?.try_into().within("after")?,
+            before: nested(plan.before, "before")?,
+            after: nested(plan.after, "after")?,
             waves: each(plan.waves, "waves", wave)?,
             rejected: each(plan.rejected, "rejected", TryInto::try_into)?,
         })
     }
 }
+
+fields!(Occupancy = v1::Occupancy { worker, partitions, newest });
 
 impl From<&Move> for v1::PartitionMove {
     fn from(one: &Move) -> Self {
@@ -125,28 +121,8 @@ impl TryFrom<v1::PartitionMove> for Move {
     }
 }
 
-/// Parses an optional name. An empty string means `None`.
-fn optional_name(text: &str, field: &str) -> Result<Option<Name>, ConvertError> {
-    if text.is_empty() { Ok(None) } else { name(text, field).map(Some) }
-}
-
-impl From<&RejectedPartition> for v1::RejectedPartition {
-    fn from(rejected: &RejectedPartition) -> Self {
-        let partition = rejected.partition.to_string();
-        Self { partition, blocked: Some((&rejected.blocked).into()) }
-    }
-}
-
-impl TryFrom<v1::RejectedPartition> for RejectedPartition {
-    type Error = ConvertError;
-
-    fn try_from(rejected: v1::RejectedPartition) -> Result<Self, ConvertError> {
-        Ok(Self {
-            partition: partition_id(&rejected.partition, "partition")?,
-            blocked: required(rejected.blocked, "blocked")?.try_into().within("blocked")?,
-        })
-    }
-}
+fields!(RejectedPartition = v1::RejectedPartition { partition, blocked });
+message_field!(Obstacle = v1::Blocked);
 
 impl From<&Obstacle> for v1::Blocked {
     fn from(blocked: &Obstacle) -> Self {
@@ -200,36 +176,8 @@ impl TryFrom<v1::Blocked> for Obstacle {
     }
 }
 
-impl From<&Standing> for v1::Standing {
-    fn from(standing: &Standing) -> Self {
-        let worker = |it: &WorkerStanding| v1::WorkerStanding {
-            worker: it.worker.to_string(),
-            partitions: it.partitions,
-            load_ppm: it.load_ppm,
-        };
-        Self {
-            workers: standing.workers.iter().map(worker).collect(),
-            deviation_ppm: standing.deviation_ppm,
-            traffic: standing.traffic,
-        }
-    }
-}
-
-impl TryFrom<v1::Standing> for Standing {
-    type Error = ConvertError;
-
-    fn try_from(standing: v1::Standing) -> Result<Self, ConvertError> {
-        let worker = |it: v1::WorkerStanding| {
-            let worker = name(&it.worker, "worker")?;
-            Ok(WorkerStanding { worker, partitions: it.partitions, load_ppm: it.load_ppm })
-        };
-        Ok(Self {
-            workers: each(standing.workers, "workers", worker)?,
-            deviation_ppm: standing.deviation_ppm,
-            traffic: standing.traffic,
-        })
-    }
-}
+fields!(Standing = v1::Standing { workers, deviation_ppm, traffic });
+fields!(WorkerStanding = v1::WorkerStanding { worker, partitions, load_ppm });
 
 impl From<&Alternative> for v1::Alternative {
     fn from(other: &Alternative) -> Self {
@@ -309,16 +257,12 @@ pub fn explanation(
     })
 }
 
+fields!(PartitionLayout = v1::LaidOutPartition { id, processes, demand, load_ppm });
+
 impl From<&Layout> for v1::Layout {
     fn from(layout: &Layout) -> Self {
-        let partition = |it: &PartitionLayout| v1::LaidOutPartition {
-            id: it.id.to_string(),
-            processes: it.processes.iter().map(ToString::to_string).collect(),
-            demand: Some((&it.demand).into()),
-            load_ppm: it.load_ppm,
-        };
         Self {
-            partitions: layout.partitions.iter().map(partition).collect(),
+            partitions: layout.partitions.iter().map(Into::into).collect(),
             deviation_ppm: layout.deviation_ppm,
             limited_by: layout
                 .limited
@@ -333,15 +277,7 @@ impl TryFrom<v1::Layout> for Layout {
     type Error = ConvertError;
 
     fn try_from(layout: v1::Layout) -> Result<Self, ConvertError> {
-        let partition = |it: v1::LaidOutPartition| {
-            Ok(PartitionLayout {
-                id: partition_id(&it.id, "id")?,
-                processes: each(it.processes, "processes", |text| name(&text, ""))?,
-                demand: resources(it.demand, "demand")?,
-                load_ppm: it.load_ppm,
-            })
-        };
-        let partitions = each(layout.partitions, "partitions", partition)?;
+        let partitions = each(layout.partitions, "partitions", TryInto::try_into)?;
         let limited = optional_name(&layout.limited_by, "limited_by")?;
         let share_ppm = layout.limited_ppm;
         let limited = limited.map(|process| GranularityLimit { process, share_ppm });
@@ -349,31 +285,14 @@ impl TryFrom<v1::Layout> for Layout {
     }
 }
 
-impl From<&ProcessMove> for v1::ProcessMove {
-    fn from(one: &ProcessMove) -> Self {
-        Self {
-            process: one.process.to_string(),
-            from: one.from.as_ref().map(ToString::to_string).unwrap_or_default(),
-            to: one.to.to_string(),
-            reason: one.reason.number(),
-            gain: one.gain,
-            cost: one.cost,
-        }
+fields!(ProcessMove = v1::ProcessMove { process, from, to, reason, gain, cost });
+
+impl Field<i32> for ProcessReason {
+    fn encode(&self) -> i32 {
+        self.number()
     }
-}
 
-impl TryFrom<v1::ProcessMove> for ProcessMove {
-    type Error = ConvertError;
-
-    fn try_from(one: v1::ProcessMove) -> Result<Self, ConvertError> {
-        let of_number = |number| ProcessReason::ALL.into_iter().find(|it| it.number() == number);
-        let reason = decode_enum(one.reason, of_number).within("reason")?;
-        let process = name(&one.process, "process")?;
-        let from = match one.from.as_str() {
-            "" => None,
-            text => Some(partition_id(text, "from")?),
-        };
-        let to = partition_id(&one.to, "to")?;
-        Ok(Self { process, from, to, reason, gain: one.gain, cost: one.cost })
+    fn decode(number: i32) -> Result<Self, ConvertError> {
+        decode_enum(number, |number| Self::ALL.into_iter().find(|reason| reason.number() == number))
     }
 }

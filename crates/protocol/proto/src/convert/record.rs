@@ -3,18 +3,17 @@
 //! The messages of partitions, connections and connection statuses repeat parts of their key. The
 //! key is authoritative, and a message that contradicts it is rejected.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use quorate_core::{
-    Action, DescribedPartitions, Entry, Generation, Key, KeyedRecord, Load, Member, MemberState,
-    Name, Network, Owner, OwnerState, Partition, PartitionId, PartitionState, PartitionStatus,
-    PlacedProcess, Record, Resources, Revision, Session, TypedRecord, Versioned, Worker,
-    WorkerState,
+    Action, DescribedPartitions, Entry, Key, KeyedRecord, Load, Member, MemberState, Name, Network,
+    Owner, Partition, PartitionId, PartitionState, PartitionStatus, PlacedProcess, Record,
+    Resources, Revision, Session, TypedRecord, Versioned, Worker,
 };
 
 use super::{
-    ConvertError, Within, access, connection, decode_enum, each, key::record_key, link, name,
-    name_or_empty, optional_name, pool, replicas, required,
+    ConvertError, Within, access, connection, decode_enum, each, fields::fields, key::record_key,
+    link, name, name_or_empty, optional_name, pool, replicas, required,
 };
 use crate::v1;
 
@@ -120,16 +119,8 @@ fn value(key: &Key, record: &Record) -> v1::record::Value {
             id.map_or_else(none, |id| Value::Edge(link::edge_message(&id, edge)))
         }
         TypedRecord::Holding(_, holding) => Value::Holding(holding.into()),
-        TypedRecord::Described(_, described) => Value::Described(v1::DescribedPartitions {
-            count: described.count,
-            shares: described.shares.clone(),
-        }),
-        TypedRecord::PartitionStatus(_, status) => Value::PartitionStatus(v1::PartitionStatus {
-            state: status.state.number(),
-            worker: name_or_empty(status.worker.as_ref()),
-            error: status.error.clone(),
-            failures: status.failures,
-        }),
+        TypedRecord::Described(_, described) => Value::Described(described.into()),
+        TypedRecord::PartitionStatus(_, status) => Value::PartitionStatus(status.into()),
         TypedRecord::AllocationStatus(_, status) => Value::AllocationStatus(status.into()),
         TypedRecord::PoolUnits(_, pool) => Value::PoolUnits(pool.into()),
         TypedRecord::Replicas(_, it) => Value::Replicas(replicas::message(it)),
@@ -142,12 +133,7 @@ fn value(key: &Key, record: &Record) -> v1::record::Value {
             client_address: member.client.clone(),
             active: member.state == MemberState::Active,
         }),
-        TypedRecord::Action(_, action) => Value::Action(v1::Action {
-            subjects: action.subjects.clone(),
-            omitted: action.omitted,
-            worker: name_or_empty(action.worker.as_ref()),
-            detail: action.detail.clone(),
-        }),
+        TypedRecord::Action(_, action) => Value::Action(action.into()),
         TypedRecord::Alert(_, alert) => Value::Alert(alert.into()),
         TypedRecord::Role(_, role) => Value::Role(role.into()),
         TypedRecord::Account(_, account) => Value::Account(account.into()),
@@ -160,7 +146,7 @@ fn value(key: &Key, record: &Record) -> v1::record::Value {
         | TypedRecord::LastWrite(..)
         | TypedRecord::Quota(..)
         | TypedRecord::Policy(..) => none(),
-        TypedRecord::Worker(_, worker) => Value::Worker(worker_message(worker)),
+        TypedRecord::Worker(_, worker) => Value::Worker(worker.into()),
         TypedRecord::Network(_, network) => Value::Network(network.into()),
         TypedRecord::Partition(id, partition) => {
             id.map_or_else(none, |id| Value::Partition(partition_message(&id, partition)))
@@ -179,29 +165,17 @@ fn value(key: &Key, record: &Record) -> v1::record::Value {
     }
 }
 
-pub(super) fn placed_message(process: &PlacedProcess) -> v1::PlacedProcess {
-    v1::PlacedProcess { id: process.id.as_str().to_owned(), parallelism: process.parallelism }
-}
+fields!(PlacedProcess = v1::PlacedProcess { id, parallelism });
+fields!(Action = v1::Action { subjects, omitted, worker, detail, .. });
+fields!(PartitionStatus = v1::PartitionStatus { state, worker, error, failures, .. });
+fields!(DescribedPartitions = v1::DescribedPartitions { count, shares });
 
-pub(super) fn read_placed(process: v1::PlacedProcess) -> Result<PlacedProcess, ConvertError> {
-    Ok(PlacedProcess { id: name(&process.id, "id")?, parallelism: process.parallelism })
-}
-
-fn read_action(message: v1::Action) -> Result<Action, ConvertError> {
-    let mut action = Action::default();
-    action.subjects = message.subjects;
-    action.omitted = message.omitted;
-    action.worker = optional_name(&message.worker, "worker")?;
-    action.detail = message.detail;
-    Ok(action)
-}
-
-fn read_status(message: v1::PartitionStatus) -> Result<PartitionStatus, ConvertError> {
-    let mut status = PartitionStatus::default();
-    status.state = decode_enum(message.state, OwnerState::from_number).within("state")?;
-    status.worker = optional_name(&message.worker, "worker")?;
-    (status.error, status.failures) = (message.error, message.failures);
-    Ok(status)
+/// Decodes the value of a record, which the record shares.
+fn shared<M, T>(message: M, field: &str) -> Result<Arc<T>, ConvertError>
+where
+    T: TryFrom<M, Error = ConvertError>,
+{
+    T::try_from(message).map(Arc::new).within(field)
 }
 
 fn read_value(
@@ -218,41 +192,33 @@ fn read_value(
             Record::Session(who.map_or(read.clone(), |who| read.by(&who)))
         }
         Value::Load(load) => Record::Load(Load { load_ppm: load.load_ppm }),
-        Value::Throughput(throughput) => {
-            Record::Throughput(Arc::new(throughput.try_into().within("throughput")?))
-        }
-        Value::Set(set) => Record::Set(Arc::new(set.try_into().within("set")?)),
-        Value::PartitionNeeds(own) => {
-            Record::PartitionNeeds(Arc::new(own.try_into().within("partition_needs")?))
-        }
+        Value::Throughput(throughput) => Record::Throughput(shared(throughput, "throughput")?),
+        Value::Set(set) => Record::Set(shared(set, "set")?),
+        Value::PartitionNeeds(own) => Record::PartitionNeeds(shared(own, "partition_needs")?),
         Value::Edge(edge) => Record::Edge(Arc::new(link::read_edge(&edge))),
-        Value::Holding(holding) => Record::Holding(Arc::new(holding.try_into().within("holding")?)),
-        Value::Described(v1::DescribedPartitions { count, shares }) => {
-            Record::Described(Arc::new(DescribedPartitions { count, shares }))
-        }
+        Value::Holding(holding) => Record::Holding(shared(holding, "holding")?),
+        Value::Described(it) => Record::Described(shared(it, "described")?),
         Value::PartitionStatus(status) => {
-            Record::PartitionStatus(Arc::new(read_status(status).within("partition_status")?))
+            Record::PartitionStatus(shared(status, "partition_status")?)
         }
-        Value::AllocationStatus(it) => {
-            Record::AllocationStatus(Arc::new(it.try_into().within("allocation_status")?))
-        }
-        Value::PoolUnits(it) => Record::PoolUnits(Arc::new(it.try_into().within("pool_units")?)),
+        Value::AllocationStatus(it) => Record::AllocationStatus(shared(it, "allocation_status")?),
+        Value::PoolUnits(it) => Record::PoolUnits(shared(it, "pool_units")?),
         Value::Replicas(it) => Record::Replicas(Arc::new(replicas::read(it).within("replicas")?)),
-        Value::Route(it) => Record::Route(Arc::new(it.try_into().within("route")?)),
-        Value::Grant(it) => Record::Grant(Arc::new(it.try_into().within("grant")?)),
-        Value::Path(it) => Record::Path(Arc::new(it.try_into().within("path")?)),
+        Value::Route(it) => Record::Route(shared(it, "route")?),
+        Value::Grant(it) => Record::Grant(shared(it, "grant")?),
+        Value::Path(it) => Record::Path(shared(it, "path")?),
         Value::Link(it) => Record::Link(Arc::new(link::read(key, it).within("link")?)),
         Value::Member(member) => Record::Member(Arc::new(Member {
             peer: member.peer_address,
             client: member.client_address,
             state: if member.active { MemberState::Active } else { MemberState::Removed },
         })),
-        Value::Action(it) => Record::Action(Arc::new(read_action(it).within("action")?)),
-        Value::Alert(alert) => Record::Alert(Arc::new(alert.try_into().within("alert")?)),
-        Value::Role(role) => Record::Role(Arc::new(role.try_into().within("role")?)),
-        Value::Account(account) => Record::Account(Arc::new(account.try_into().within("account")?)),
-        Value::Worker(worker) => Record::Worker(Arc::new(worker.try_into().within("worker")?)),
-        Value::Network(network) => Record::Network(Arc::new(network.try_into().within("network")?)),
+        Value::Action(it) => Record::Action(shared(it, "action")?),
+        Value::Alert(alert) => Record::Alert(shared(alert, "alert")?),
+        Value::Role(role) => Record::Role(shared(role, "role")?),
+        Value::Account(account) => Record::Account(shared(account, "account")?),
+        Value::Worker(worker) => Record::Worker(shared(worker, "worker")?),
+        Value::Network(network) => Record::Network(shared(network, "network")?),
         Value::Partition(partition) => {
             Record::Partition(Arc::new(read_partition(key, partition).within("partition")?))
         }
@@ -264,7 +230,7 @@ fn read_value(
             let status = connection::read_status(key, status).within("connection_status")?;
             Record::ConnectionStatus(Arc::new(status))
         }
-        Value::Pool(pool) => Record::Pool(Arc::new(pool.try_into().within("pool")?)),
+        Value::Pool(pool) => Record::Pool(shared(pool, "pool")?),
         Value::Allocation(allocation) => Record::Allocation(Arc::new(
             pool::read_allocation(key, allocation).within("allocation")?,
         )),
@@ -308,52 +274,16 @@ pub fn resources(message: Option<v1::Resources>, field: &str) -> Result<Resource
     message.map_or_else(|| Ok(Resources::default()), Resources::try_from).within(field)
 }
 
-fn worker_message(worker: &Worker) -> v1::Worker {
-    v1::Worker {
-        address: worker.address.clone(),
-        capacity: Some((&worker.capacity).into()),
-        labels: worker.labels.clone(),
-        state: worker.state.number(),
-        session: worker.session.map(Into::into),
-    }
-}
+fields!(Worker = v1::Worker { address, capacity, labels, state, session });
 
-impl TryFrom<v1::Worker> for Worker {
-    type Error = ConvertError;
-
-    fn try_from(worker: v1::Worker) -> Result<Self, ConvertError> {
-        let state = decode_enum(worker.state, WorkerState::from_number).within("state")?;
-        Ok(Self {
-            address: worker.address,
-            capacity: resources(worker.capacity, "capacity")?,
-            labels: worker.labels.into_iter().collect::<BTreeMap<_, _>>(),
-            state,
-            session: worker.session.map(Into::into),
-        })
-    }
-}
-
-impl From<&Network> for v1::Network {
-    fn from(network: &Network) -> Self {
-        Self { spec: Some((&network.spec).into()), generation: network.generation.get() }
-    }
-}
-
-impl TryFrom<v1::Network> for Network {
-    type Error = ConvertError;
-
-    fn try_from(network: v1::Network) -> Result<Self, ConvertError> {
-        let spec = required(network.spec, "spec")?.try_into().within("spec")?;
-        Ok(Self { spec, generation: Generation(network.generation) })
-    }
-}
+fields!(Network = v1::Network { spec, generation });
 
 fn partition_message(id: &PartitionId, partition: &Partition) -> v1::Partition {
     let owner = partition.owner.as_ref();
     v1::Partition {
         network: id.network.as_str().to_owned(),
         index: id.number().unwrap_or(0),
-        processes: partition.processes.iter().map(placed_message).collect(),
+        processes: partition.processes.iter().map(Into::into).collect(),
         demand: Some((&partition.demand).into()),
         load_ppm: partition.load_ppm,
         owner: owner.map(|owner| owner.worker.as_str().to_owned()).unwrap_or_default(),
@@ -381,7 +311,7 @@ fn read_partition(key: &Key, message: v1::Partition) -> Result<Partition, Conver
         _ => return Err(ConvertError::new("owner_session", "must be set if and only if owner is")),
     };
     Ok(Partition {
-        processes: each(message.processes, "processes", read_placed)?,
+        processes: each(message.processes, "processes", TryInto::try_into)?,
         demand: resources(message.demand, "demand")?,
         load_ppm: message.load_ppm,
         owner,

@@ -4,7 +4,6 @@ use quorate_core::{Replicas, Standby, internal::replicas::standby};
 
 use super::{
     ConvertError, each, name, name_or_empty, optional_name,
-    record::{placed_message, read_placed},
     write::{required_epoch, required_session},
 };
 use crate::v1;
@@ -25,7 +24,7 @@ pub(super) fn message(replicas: &Replicas) -> v1::Replicas {
         owner: name_or_empty(replicas.owner.as_ref()),
         address: replicas.address.clone(),
         target: name_or_empty(replicas.target.as_ref()),
-        processes: replicas.processes.iter().map(placed_message).collect(),
+        processes: replicas.processes.iter().map(Into::into).collect(),
         standbys: replicas.standbys.iter().map(standby_message).collect(),
         error: replicas.error.clone(),
         shard_counts: replicas.shard_counts.clone(),
@@ -41,7 +40,7 @@ pub(super) fn read(message: v1::Replicas) -> Result<Replicas, ConvertError> {
     let mut replicas = Replicas::default();
     replicas.owner = optional_name(&message.owner, "owner")?;
     replicas.target = optional_name(&message.target, "target")?;
-    replicas.processes = each(message.processes, "processes", read_placed)?;
+    replicas.processes = each(message.processes, "processes", TryInto::try_into)?;
     replicas.standbys = each(message.standbys, "standbys", read_standby)?;
     (replicas.address, replicas.error) = (message.address, message.error);
     replicas.shard_counts = message.shard_counts;

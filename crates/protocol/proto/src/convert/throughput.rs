@@ -4,72 +4,27 @@ use std::sync::Arc;
 
 use quorate_core::{EdgeThroughput, PartitionId, ProcessThroughput, Throughput};
 
-use super::{ConvertError, Within, each, name, required, write::partition_id};
+use super::{ConvertError, each, fields::fields, nested, write::partition_id};
 use crate::v1;
 
-impl From<&Throughput> for v1::Throughput {
-    fn from(throughput: &Throughput) -> Self {
-        Self { processes: throughput.processes.iter().map(Into::into).collect() }
+fields!(Throughput = v1::Throughput { processes });
+
+fields!(
+    ProcessThroughput = v1::ProcessThroughput {
+        process,
+        instances,
+        interval_ms,
+        busy_us,
+        handled,
+        arrived,
+        waiting,
+        sent,
     }
-}
+);
 
-impl From<&ProcessThroughput> for v1::ProcessThroughput {
-    fn from(process: &ProcessThroughput) -> Self {
-        let edge = |edge: &EdgeThroughput| v1::EdgeThroughput {
-            to: edge.to.to_string(),
-            messages: edge.messages,
-            bytes: edge.bytes,
-            unfinished: edge.unfinished,
-            oldest_ms: edge.oldest_ms,
-            is_full: edge.is_full,
-        };
-        Self {
-            process: process.process.to_string(),
-            instances: process.instances,
-            interval_ms: process.interval_ms,
-            busy_us: process.busy_us,
-            handled: process.handled,
-            arrived: process.arrived,
-            waiting: process.waiting,
-            sent: process.sent.iter().map(edge).collect(),
-        }
-    }
-}
-
-impl TryFrom<v1::Throughput> for Throughput {
-    type Error = ConvertError;
-
-    fn try_from(throughput: v1::Throughput) -> Result<Self, ConvertError> {
-        Ok(Self { processes: each(throughput.processes, "processes", TryInto::try_into)? })
-    }
-}
-
-impl TryFrom<v1::ProcessThroughput> for ProcessThroughput {
-    type Error = ConvertError;
-
-    fn try_from(process: v1::ProcessThroughput) -> Result<Self, ConvertError> {
-        let edge = |edge: v1::EdgeThroughput| {
-            Ok(EdgeThroughput {
-                to: name(&edge.to, "to")?,
-                messages: edge.messages,
-                bytes: edge.bytes,
-                unfinished: edge.unfinished,
-                oldest_ms: edge.oldest_ms,
-                is_full: edge.is_full,
-            })
-        };
-        Ok(Self {
-            process: name(&process.process, "process")?,
-            instances: process.instances,
-            interval_ms: process.interval_ms,
-            busy_us: process.busy_us,
-            handled: process.handled,
-            arrived: process.arrived,
-            waiting: process.waiting,
-            sent: each(process.sent, "sent", edge)?,
-        })
-    }
-}
+fields!(
+    EdgeThroughput = v1::EdgeThroughput { to, messages, bytes, unfinished, oldest_ms, is_full }
+);
 
 /// Encodes a partition's throughput report.
 #[must_use]
@@ -86,7 +41,6 @@ pub fn reports(
 ) -> Result<Vec<(PartitionId, Arc<Throughput>)>, ConvertError> {
     each(messages, "throughput", |message| {
         let id = partition_id(&message.partition, "partition")?;
-        let throughput = required(message.throughput, "throughput")?;
-        Ok((id, Arc::new(throughput.try_into().within("throughput")?)))
+        Ok((id, Arc::new(nested(message.throughput, "throughput")?)))
     })
 }

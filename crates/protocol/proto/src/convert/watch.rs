@@ -5,14 +5,15 @@
 use std::{sync::Arc, time::Duration};
 
 use quorate_core::{
-    ClusterId, Filter, Key, KeyedRecord, Name, Origin, PartitionId, Record, RestoreEpoch, Revision,
-    Versioned,
+    ClusterId, Filter, Key, KeyedRecord, Name, Origin, Record, RestoreEpoch, Revision, Versioned,
 };
 
 use super::{
-    ConvertError, Within, access, key,
+    ConvertError, Within, access,
+    fields::Field,
+    key,
     key::record_key,
-    name,
+    optional_name,
     record::{keyed_record, keyed_records},
     required,
 };
@@ -150,10 +151,7 @@ impl TryFrom<v1::WatchRequest> for WatchSpec {
             resync: request.resync,
             progress_interval: Duration::from_millis(request.progress_interval_ms.into()),
             message_bytes_max: usize::try_from(request.message_bytes_max).unwrap_or(usize::MAX),
-            partitions_of: match request.partitions_of.as_str() {
-                "" => None,
-                text => Some(name(text, "partitions_of")?),
-            },
+            partitions_of: optional_name(&request.partitions_of, "partitions_of")?,
         })
     }
 }
@@ -180,21 +178,9 @@ impl TryFrom<v1::WatchFilter> for Filter {
                 .ok_or_else(|| ConvertError::new("", "KIND_UNSPECIFIED is not a valid kind"))
         };
         let kinds = super::each(filter.kinds, "kinds", kind)?;
-        let optional = |text: &str, field| match text {
-            "" => Ok(None),
-            text => name(text, field).map(Some),
-        };
-        let network = optional(&filter.network, "network")?;
-        let worker = optional(&filter.worker, "worker")?;
-        let partition = match filter.partition.as_str() {
-            "" => None,
-            text => Some(PartitionId::parse(text).ok_or_else(|| {
-                ConvertError::new(
-                    "partition",
-                    "must be a partition id such as carts/7 or ingest/acme",
-                )
-            })?),
-        };
+        let network = optional_name(&filter.network, "network")?;
+        let worker = optional_name(&filter.worker, "worker")?;
+        let partition = Field::decode(filter.partition).within("partition")?;
         Ok(Self { kinds, key_prefix: filter.key_prefix, network, partition, worker })
     }
 }
