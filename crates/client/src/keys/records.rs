@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::Stream;
-use quorate_core::{Key, KeyRange, KeyedRecord, Kind, Name, Record, SessionId, State, Versioned};
+use quorate_core::{
+    Key, KeyRange, KeyedRecord, Kind, Name, Record, Revision, SessionId, State, Versioned,
+};
 use quorate_proto::{
     ConvertError,
     convert::{
@@ -214,6 +216,7 @@ pub struct Range {
     limit: u32,
     /// The count to report. If set, the coordinator skips counting.
     count: Option<u64>,
+    created_max: Option<Revision>,
 }
 
 /// What a read returns of the records in its range.
@@ -232,7 +235,7 @@ impl Range {
     }
 
     fn new(range: impl IntoRange, content: Content) -> Self {
-        Self { range: range.into_range(), content, limit: 0, count: None }
+        Self { range: range.into_range(), content, limit: 0, count: None, created_max: None }
     }
 }
 
@@ -247,6 +250,7 @@ impl Operation for Range {
             keys_only: self.content == Content::Keys,
             count_only: self.content == Content::Count,
             without_count: self.count.is_some(),
+            created_max: self.created_max.map_or(0, Revision::get),
         }
     }
 }
@@ -288,6 +292,9 @@ fn page(read: &Range, response: v1::RangeResponse) -> Result<Page, ConvertError>
 
 impl DirectRead<Range> for Page {
     fn read_state(read: &Range, state: &State) -> Option<Self> {
+        if read.created_max.is_some() {
+            return None;
+        }
         let records = direct::entries(state, &read.range, read.limit)?;
         let count = read.count.unwrap_or(records.len() as u64);
         Some(Self { records, more: false, count })
@@ -325,6 +332,13 @@ impl Call<Range, Page> {
     /// coordinator then visits every record to count.
     pub fn without_count(mut self) -> Self {
         self.operation.count = Some(0);
+        self
+    }
+
+    /// Asks for the newest entries that were created up to a revision, in one page. A coordinator of 0.6.0 ignores that, and
+    /// responds with the first keys of the range.
+    pub(crate) fn newest_until(mut self, revision: Revision) -> Self {
+        self.operation.created_max = Some(revision);
         self
     }
 

@@ -263,6 +263,6 @@ pub mod etcd {
     pub use crate::keys::etcd::{
         Compare, EtcdCommand, EtcdReply, Fault, KeyValue, Op, Operand, Relation, Selection,
         SortField, Txn, imported, is_compacted, key_value, lease_id, leases, newest_before,
-        oldest_start, oldest_start_in, read, session_of_lease,
+        newest_until, oldest_start, oldest_start_in, read, session_of_lease,
     };
 }

@@ -1,6 +1,7 @@
 //! Sessions and keep-alives: guarantees 13 to 18.
 
 pub(crate) mod eviction;
+mod queues;
 
 use std::{
     sync::{

@@ -170,8 +170,12 @@ impl LeaderWatch {
     pub async fn next(&mut self) -> Result<Option<Leader>, Error> {
         loop {
             if let Some(watch) = self.watch.as_mut().filter(|_| !self.must_read) {
+                let leader_key = self.last_reported.iter().flatten().next().map(|it| &it.key);
                 match watch.next().await {
-                    Ok(WatchEvent::Changes { .. }) => {}
+                    // Candidates that join or leave behind a leader do not change who leads.
+                    Ok(WatchEvent::Changes { changes, .. })
+                        if leader_key.is_none_or(|key| changes.iter().any(|it| it.key == *key)) => {
+                    }
                     Ok(_) => continue,
                     Err(error) if error.reason() == Some(Reason::Compacted) => self.watch = None,
                     Err(error) => return Err(error),

@@ -3,11 +3,12 @@
 //! ```text
 //!   NAME/SESSION/NUMBER   created 7   head of the queue: the holder
 //!   NAME/SESSION/NUMBER   created 9   watches the queue, and holds the lock once the one created at 7 is deleted
-//!   NAME/SESSION/NUMBER   created 12  reads the queue again once the one created at 7 is deleted
+//!   NAME/SESSION/NUMBER   created 12  reads the entries ahead of it again once the one created at 7 is deleted
 //! ```
 //!
 //! No read delays a lock. The transaction that joins the queue says whether it was empty. A waiter reads the queue while the
-//! entry before it is still there, and no entry can appear ahead of it later. A release wakes two waiters, however many wait.
+//! entry before it is still there, and no entry can appear ahead of it later. A release wakes two waiters, however many wait,
+//! and a waiter reads only the two entries ahead of it.
 //!
 //! Invariants: each queue entry has a unique key, so enqueueing is idempotent. An entry becomes the
 //! holder only when no entry with a lower created revision exists.
@@ -21,7 +22,7 @@ use quorate_core::{
 use quorate_platform::{backoff::Backoff, log, task::inherit};
 use quorate_proto::{
     Reason,
-    convert::{Start, WatchEvent},
+    convert::{Header, Start, WatchEvent},
 };
 
 use super::{KIND, LockError, LockLoss};
@@ -68,12 +69,17 @@ pub(super) struct QueueListing {
 
 /// Lists the entries of a queue.
 pub(super) async fn list(client: &Client, name: &str) -> Result<QueueListing, Error> {
-    let prefix = format!("{name}/");
-    let Response { header, value: mut places } =
-        client.range(entries(prefix.clone())).all().await?;
-    places.retain(|(key, _)| is_place(key, &prefix));
-    places.sort_by_key(|(_, record)| record.created);
-    Ok(QueueListing { revision: header.revision, restore: header.restore_epoch, places })
+    let Response { header, value } = client.range(entries(format!("{name}/"))).all().await?;
+    Ok(QueueListing::new(name, header, value))
+}
+
+impl QueueListing {
+    fn new(name: &str, header: Header, mut places: Vec<KeyedRecord>) -> Self {
+        let prefix = format!("{name}/");
+        places.retain(|(key, _)| is_place(key, &prefix));
+        places.sort_by(|(a_key, a), (b_key, b)| (a.created, a_key).cmp(&(b.created, b_key)));
+        Self { revision: header.revision, restore: header.restore_epoch, places }
+    }
 }
 
 /// Returns whether `key` belongs to this queue, and not to a queue nested under the same prefix.
@@ -189,7 +195,7 @@ impl QueueEntry {
         Ok(deletion.filter(|(_, key)| *key == holder).map(|(revision, _)| revision))
     }
 
-    /// Returns a revision, and the entries that were ahead of this one at that revision, holder first.
+    /// Returns a revision, and the entries that were ahead of this one at that revision, in order: all of them, or at least two.
     pub(super) async fn entries_ahead(&self) -> Result<(Revision, Vec<Key>), LockError> {
         if self.was_first && self.session.is_valid() {
             return self.check_switch().map(|()| (self.epoch.revision, Vec::new()));
@@ -197,13 +203,28 @@ impl QueueEntry {
         let QueueListing { revision, places, .. } = tokio::select! {
             biased;
             lost = self.session.lost() => return Err(lost.into()),
-            listed = list(self.client(), &self.name) => listed?,
+            listed = self.list_nearest() => listed?,
         };
         self.check_switch()?;
 
         let mine = places.iter().position(|(key, _)| *key == self.key);
         let mine = mine.ok_or(LockError::Gone(LockLoss::Removed))?;
         Ok((revision, places.into_iter().take(mine).map(|(key, _)| key).collect()))
+    }
+
+    /// Lists this entry and two entries ahead of it, or else all that are ahead.
+    async fn list_nearest(&self) -> Result<QueueListing, Error> {
+        let queue = self.client().range(entries(format!("{}/", self.name)));
+        let Response { header, value: page } =
+            queue.without_count().limit(3).newest_until(self.epoch.revision).await?;
+        let nearest = QueueListing::new(&self.name, header, page.records);
+
+        // The page may instead be full of a nested lock's keys, or of the first keys that an older coordinator has found.
+        let has_two_ahead = nearest.places.get(2).is_some_and(|(key, _)| *key == self.key);
+        if has_two_ahead || !page.more {
+            return Ok(nearest);
+        }
+        list(self.client(), &self.name).await
     }
 
     /// Fails if the cluster has switched from a rival, whose holder may still run. The keeper may not know that yet.

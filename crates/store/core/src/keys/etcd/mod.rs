@@ -22,7 +22,7 @@ pub(crate) use self::{
 };
 pub use self::{
     lease::{lease_id, leases, session_of_lease},
-    page::newest_before,
+    page::{newest_before, newest_until},
     range::{is_compacted, key_value, oldest_start, oldest_start_in},
     transfer::imported,
 };

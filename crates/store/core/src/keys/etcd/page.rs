@@ -5,7 +5,7 @@
 //!
 //! Invariant: the result equals that of a walk over the whole range.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 use super::{KeyValue, Selection, SortField, key_value, range::Found};
 use crate::{
@@ -13,7 +13,12 @@ use crate::{
         id::Revision,
         key::{Key, KeyRange},
     },
-    store::{apply::draft::Draft, key_map::Age, state::State},
+    store::{
+        apply::draft::Draft,
+        key_map::Age,
+        record::{Record, Versioned},
+        state::State,
+    },
     streams::watch::Topic,
 };
 
@@ -134,10 +139,19 @@ impl<'a> Page<'a> {
     }
 }
 
+/// Returns the entries of a range that were created at or before `revision`, newest first.
+pub fn newest_until<'a>(
+    state: &'a State,
+    keys: &KeyRange,
+    revision: Revision,
+) -> impl Iterator<Item = (&'a Key, &'a Arc<Versioned<Record>>)> + use<'a> {
+    state.records.by_creation(keys, 0..=revision.get(), Age::NewestFirst)
+}
+
 /// Returns the newest entry of a range that was created before `revision`. In the queue of a lock, that is a contender's predecessor.
 #[must_use]
 pub fn newest_before(state: &State, keys: &KeyRange, revision: Revision) -> Option<KeyValue> {
-    let earlier = 0..=revision.get().checked_sub(1)?;
-    let (key, record) = state.records.by_creation(keys, earlier, Age::NewestFirst).next()?;
+    let (key, record) =
+        newest_until(state, keys, Revision(revision.get().checked_sub(1)?)).next()?;
     Some(key_value(state, key, record))
 }

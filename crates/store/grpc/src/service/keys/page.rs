@@ -1,7 +1,10 @@
 //! Pagination of a range, bounded in records and bytes. Pure.
 
 use prost::Message;
-use quorate_core::{Key, KeyRange, Record, State, Versioned, internal::Visible};
+use quorate_core::{
+    Key, KeyRange, Record, Revision, State, Versioned,
+    internal::{Visible, etcd::newest_until},
+};
 use quorate_proto::{
     convert::record::{record, record_without_value},
     v1,
@@ -16,6 +19,8 @@ pub(crate) struct Bounds {
     pub(crate) bytes_max: usize,
     /// Whether records beyond the page are counted too.
     pub(crate) counts_all: bool,
+    /// If set, the page has the entries that were created up to this revision, newest first.
+    pub(crate) created_max: Option<Revision>,
 }
 
 /// Size of a gRPC frame's prefix.
@@ -57,7 +62,7 @@ pub(crate) enum Detail {
 /// One page of a range.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Page {
-    /// The records, in key order.
+    /// The records, in key order unless the bounds have `created_max`.
     pub(crate) records: Vec<v1::Record>,
     /// Whether the bounds left records out.
     pub(crate) more: bool,
@@ -77,7 +82,9 @@ pub(crate) fn page(
     if let KeyRange::Single(key) = range {
         if let Some(found) = state.get(key) {
             page.count = 1;
-            page.records.extend(show(detail, key, found));
+            if bounds.created_max.is_none_or(|max| found.created <= max) {
+                page.records.extend(show(detail, key, found));
+            }
         }
         return page;
     }
@@ -88,8 +95,12 @@ pub(crate) fn page(
         return page;
     }
 
+    let records: Box<dyn Iterator<Item = _>> = match bounds.created_max {
+        Some(revision) => Box::new(newest_until(state, range, revision)),
+        None => Box::new(state.range(range)),
+    };
     let mut bytes = 0;
-    for (key, found) in state.range(range).filter(|(key, _)| visible.shows(state, key)) {
+    for (key, found) in records.filter(|(key, _)| visible.shows(state, key)) {
         let first = page.records.is_empty();
         let shown = show(detail, key, found).filter(|shown| {
             bytes += bytes_of(shown);
@@ -145,7 +156,8 @@ pub(crate) mod tests {
     }
 
     const ALL: KeyRange = KeyRange::all(Kind::Entry);
-    const WIDE: Bounds = Bounds { records_max: 100, bytes_max: 1 << 20, counts_all: true };
+    const WIDE: Bounds =
+        Bounds { records_max: 100, bytes_max: 1 << 20, counts_all: true, created_max: None };
 
     #[test]
     fn a_limit_is_within_the_setting() {

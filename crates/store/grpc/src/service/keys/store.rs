@@ -5,11 +5,12 @@ use std::sync::Arc;
 use futures::stream::BoxStream;
 use prost::Message as _;
 use quorate_core::{
-    KeyRange, Operation, State, Transaction,
+    KeyRange, Kind, Operation, Revision, State, Transaction,
     internal::{Visible, range_need},
 };
 use quorate_platform::task;
 use quorate_proto::{
+    ConvertError,
     convert::{
         Header,
         key::required_range,
@@ -56,6 +57,7 @@ struct Query {
     detail: Detail,
     limit: u32,
     counts_all: bool,
+    created_max: Option<Revision>,
     bytes_max: usize,
 }
 
@@ -164,13 +166,22 @@ impl Query {
     fn new(request: v1::RangeRequest, bytes_max: usize) -> Result<Self, Status> {
         let range = required_range(request.selector, "selector")?;
         let counts_all = request.count_only || !request.without_count;
-        let extent = if request.count_only { Extent::NONE } else { Extent::page(request.limit) };
+        let created_max = (request.created_max != 0).then_some(Revision(request.created_max));
+        if created_max.is_some() && range.kind() != Kind::Entry {
+            return Err(ConvertError::new("created_max", "is only for entries").into());
+        }
+        let extent = match (request.count_only, created_max) {
+            (true, _) => Extent::NONE,
+            (false, None) => Extent::page(request.limit),
+            // The search is short only if keys that were created together are close to each other.
+            (false, Some(_)) => Extent { visited: usize::MAX, ..Extent::page(request.limit) },
+        };
         let detail = match (request.count_only, request.keys_only) {
             (true, _) => Detail::CountOnly,
             (false, true) => Detail::KeysOnly,
             (false, false) => Detail::Full,
         };
-        Ok(Self { range, extent, detail, limit: request.limit, counts_all, bytes_max })
+        Ok(Self { range, extent, detail, limit: request.limit, counts_all, created_max, bytes_max })
     }
 
     fn respond(&self, state: &State, header: Header, visible: &Visible) -> v1::RangeResponse {
@@ -180,6 +191,7 @@ impl Query {
             records_max: records_max(self.limit, state.settings().range_records_max),
             bytes_max: room(self.bytes_max, &rest),
             counts_all: self.counts_all,
+            created_max: self.created_max,
         };
 
         let Page { records, more, count } = page(state, &self.range, self.detail, bounds, visible);

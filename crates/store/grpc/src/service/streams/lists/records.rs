@@ -33,6 +33,9 @@ impl List for v1::RangeRequest {
     }
 
     fn read(&self, state: &State, header: Header, pager: &mut Pager) -> Outcome<Self> {
+        if self.created_max != 0 {
+            return Err(ConvertError::new("created_max", "cannot be combined with pages").into());
+        }
         let range = self.range()?;
         let counts = (self.count_only || !self.without_count) && pager.is_first();
         let count = if counts { pager.visible.count(state, &range) } else { 0 };
