@@ -216,7 +216,7 @@ async fn a_large_set_is_whole_when_its_creation_returns_although_the_leader_cras
     drop((coordinator, applied));
     cluster.crash(leader);
 
-    assert_eq!(creation.await.unwrap().unwrap().value.shard_set.unowned, 4_001);
+    assert_eq!(creation.await.unwrap().unwrap().value.set.unowned, 4_001);
 }
 
 #[tokio::test(crate = "simulated")]

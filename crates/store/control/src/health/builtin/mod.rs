@@ -69,11 +69,12 @@ mod tests;
 mod token;
 mod worker;
 
-use std::{path::Path, sync::Arc};
+use std::{panic::resume_unwind, path::Path, sync::Arc};
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use quorate_core::Name;
+use quorate_platform::task::run_blocking;
 use quorate_replica::redundancy::Redundancy;
 
 use self::age::Ages;
@@ -95,25 +96,25 @@ pub(super) fn all(data_dir: &Path) -> Vec<Arc<dyn HealthCheck>> {
         Arc::new(OfState::new("worker_down", worker::down)),
         Arc::new(OfState::new("worker_load", worker::load)),
         Arc::new(OfState::new("worker_partitions", worker::partitions)),
-        Arc::new(partition::Unowned::default()),
+        Arc::new(OfState::of_partitions("partition_unowned", partition::unowned)),
         Arc::new(OfState::new("connection_unusable", connection::unusable)),
         Arc::new(OfState::new("pool_waiting", pool::waiting)),
         Arc::new(OfState::new("store_quota", quota::store)),
         Arc::new(OfState::new("prefix_quota", quota::prefixes)),
         Arc::new(replica::StateDiffers),
-        Arc::new(OfState::new("partition_releasing", pipeline::releasing)),
+        Arc::new(OfState::of_partitions("partition_releasing", pipeline::releasing)),
         Arc::new(OfState::new("deployment_stalled", pipeline::deployments)),
-        Arc::new(OfState::new("partition_crash_loop", ownership::crash_loops)),
-        Arc::new(OfState::new("worker_mass_loss", ownership::mass_losses)),
-        Arc::new(OfState::new("partition_not_run", ownership::not_run)),
-        Arc::new(OfState::new("partition_failed", status::partitions)),
+        Arc::new(OfState::of_partitions("partition_crash_loop", ownership::crash_loops)),
+        Arc::new(OfState::of_partitions("worker_mass_loss", ownership::mass_losses)),
+        Arc::new(OfState::of_partitions("partition_not_run", ownership::not_run)),
+        Arc::new(OfState::of_partitions("partition_failed", status::partitions)),
         Arc::new(OfState::new("worker_cannot_load", status::workers)),
         Arc::new(standby::StandbyMissing::default()),
         Arc::new(OfState::new("token_expiring", token::expiring)),
         Arc::new(machine::DiskError),
-        Arc::new(OfState::new("moves_stalled", moves::stalled)),
+        Arc::new(OfState::of_partitions("moves_stalled", moves::stalled)),
         Arc::new(OfState::new("pool_lost", pool::lost)),
-        Arc::new(OfState::new("state_lost", state_loss::recent)),
+        Arc::new(OfState::of_partitions("state_lost", state_loss::recent)),
     ];
     all.extend(pipeline::checks());
     all
@@ -123,13 +124,20 @@ pub(super) fn all(data_dir: &Path) -> Vec<Arc<dyn HealthCheck>> {
 struct OfState {
     name: Name,
     find: fn(&HealthContext, &mut Ages) -> Findings,
-    ages: Mutex<Ages>,
+    ages: Arc<Mutex<Ages>>,
+    /// Whether it may read a million records. It then runs on a thread of its own, and not on one that serves clients.
+    is_long: bool,
 }
 
 impl OfState {
     fn new(name: &str, find: fn(&HealthContext, &mut Ages) -> Findings) -> Self {
         let name = Name::new(name).expect("the names of checks are valid");
-        Self { name, find, ages: Mutex::default() }
+        Self { name, find, ages: Arc::default(), is_long: false }
+    }
+
+    /// Like `new`, for a check that reads all partitions that are unowned, moving or in trouble.
+    fn of_partitions(name: &str, find: fn(&HealthContext, &mut Ages) -> Findings) -> Self {
+        Self { is_long: true, ..Self::new(name, find) }
     }
 }
 
@@ -140,9 +148,20 @@ impl HealthCheck for OfState {
     }
 
     async fn check(&self, context: &HealthContext) -> Result<Findings, String> {
-        let mut ages = self.ages.lock();
-        let findings = (self.find)(context, &mut ages);
-        ages.end_of_run();
-        Ok(findings)
+        let (find, ages, context) = (self.find, Arc::clone(&self.ages), context.clone());
+        let run = move || {
+            let mut ages = ages.lock();
+            let findings = find(&context, &mut ages);
+            ages.end_of_run();
+            findings
+        };
+        if !self.is_long {
+            return Ok(run());
+        }
+        // The monitor counts the panics of checks.
+        let ended = run_blocking(run).await;
+        ended.map_err(|error| {
+            error.try_into_panic().map_or_else(|it| it.to_string(), |it| resume_unwind(it))
+        })
     }
 }

@@ -1,18 +1,13 @@
 //! Health check for unowned partitions.
 
-use std::sync::Arc;
-
-use async_trait::async_trait;
-use parking_lot::Mutex;
 use quorate_core::{
-    Name, Partition, PartitionId, PartitionState, Severity, State,
+    Partition, PartitionId, PartitionState, Severity, State,
     internal::{replicas, shard_set::ShardSet, shell_word, unsettled},
 };
 use quorate_plan::internal::{ReasonCause, Reasons};
-use quorate_platform::task::run_blocking;
 
 use super::age::Ages;
-use crate::health::check::{Finding, Findings, HealthCheck, HealthContext};
+use crate::health::check::{Finding, Findings, HealthContext};
 
 /// If more partitions of one set have the same problem, they raise a single alert, which leaves `alerts_max` to other problems.
 const FINDINGS_PER_SET_MAX: usize = 4_096;
@@ -22,30 +17,6 @@ pub(super) struct Overdue<'a> {
     pub(super) id: PartitionId,
     pub(super) partition: &'a Partition,
     pub(super) age_ms: u64,
-}
-
-/// Runs [`unowned`] on a thread of its own, because a million partitions may wait for their first owners.
-#[derive(Default)]
-pub(super) struct Unowned {
-    ages: Arc<Mutex<Ages>>,
-}
-
-#[async_trait]
-impl HealthCheck for Unowned {
-    fn name(&self) -> Name {
-        Name::new("partition_unowned").expect("the names of checks are valid")
-    }
-
-    async fn check(&self, context: &HealthContext) -> Result<Findings, String> {
-        let (context, ages) = (context.clone(), Arc::clone(&self.ages));
-        let find = move || {
-            let mut ages = ages.lock();
-            let findings = unowned(&context, &mut ages);
-            ages.end_of_run();
-            findings
-        };
-        run_blocking(find).await.map_err(|error| error.to_string())
-    }
 }
 
 /// Finds partitions that have had no owner for too long, each with the reason.
