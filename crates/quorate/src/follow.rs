@@ -2,15 +2,13 @@
 
 use std::sync::Arc;
 
-use quorate_client::IntoKey as _;
+use quorate_client::{IntoKey as _, internal::LiveMirror};
 use quorate_core::{Filter, Kind, Record};
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
 use crate::{
     Client, Error,
-    background::LogLimit,
-    mirror::LiveMirror,
     user_value::{UserValue, blocking},
     values,
 };
@@ -89,37 +87,29 @@ async fn update<T: DeserializeOwned + Send + Sync + 'static>(
     values: UserValue<watch::Sender<Arc<T>>>,
     problems: watch::Sender<Option<String>>,
 ) {
-    let (key, mut log, mut invalid) = (name.as_str().into_key(), LogLimit::default(), None);
+    let key = name.as_str().into_key();
+    let mut invalid = None;
     loop {
         let changed = tokio::select! {
             () = values.closed() => return,
             changed = mirror.next() => changed,
         };
-        match changed {
-            Ok(changed) if changed.iter().any(|(changed, _)| *changed == key) => {
-                let record = mirror.get(&key).cloned();
-                let decoding = name.clone();
-                let decoded =
-                    blocking(move || decode::<T>(&decoding, record.as_ref()).map(UserValue::new))
-                        .await;
-                let decoded =
-                    decoded.unwrap_or_else(|cause| Err(Error::Decode { key: name.clone(), cause }));
-                invalid = decoded.as_ref().err().map(ToString::to_string);
-                problems.send_replace(invalid.clone());
-                match decoded {
-                    Ok(value) => {
-                        drop(UserValue::new(values.send_replace(Arc::new(value.into_inner()))))
-                    }
-                    Err(error) => tracing::warn!(%error, "keeping the last valid value"),
-                }
-            }
-            Ok(_) => drop(problems.send_replace(invalid.clone())),
-            Err(error) => {
-                if log.is_due() {
-                    tracing::warn!(key = name, %error, "cannot follow a key; retrying");
-                }
-                problems.send_replace(Some(error.to_string()));
-            }
+        if !changed.iter().any(|(changed, _)| *changed == key) {
+            problems.send_replace(mirror.problem().or_else(|| invalid.clone()));
+            continue;
+        }
+
+        let record = mirror.get(&key).cloned();
+        let decoding = name.clone();
+        let decoded =
+            blocking(move || decode::<T>(&decoding, record.as_ref()).map(UserValue::new)).await;
+        let decoded =
+            decoded.unwrap_or_else(|cause| Err(Error::Decode { key: name.clone(), cause }));
+        invalid = decoded.as_ref().err().map(ToString::to_string);
+        problems.send_replace(invalid.clone());
+        match decoded {
+            Ok(value) => drop(UserValue::new(values.send_replace(Arc::new(value.into_inner())))),
+            Err(error) => tracing::warn!(%error, "keeping the last valid value"),
         }
     }
 }

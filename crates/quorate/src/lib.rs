@@ -42,7 +42,6 @@ mod follow;
 mod handle;
 mod host;
 mod metrics;
-mod mirror;
 #[cfg(feature = "coordinator-core")]
 mod node;
 mod pause;
@@ -125,7 +124,6 @@ pub mod internal {
     pub use crate::{
         handle::{from_raw, on_current_runtime, with_probe},
         host::Probe,
-        mirror::LiveMirror,
         shards::external::{enroll, find_set, units_of},
         shards::map::destination,
         shards::refusal::{Refusal, is_lasting_rejection},

@@ -11,16 +11,14 @@
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
-use quorate_client::{Client, Error, Session, SessionOptions};
+use quorate_client::{Client, Error, Session, SessionOptions, internal::LiveMirror};
 use quorate_core::{Filter, Key, Kind};
 use tokio::{
     sync::watch,
     time::{Instant, sleep},
 };
 
-use crate::{
-    background::Background, mirror::LiveMirror, session::election_prefix, shards::served::ServedSet,
-};
+use crate::{background::Background, session::election_prefix, shards::served::ServedSet};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -59,7 +57,6 @@ pub(crate) async fn follow(
         loop {
             tokio::select! {
                 () = sender.closed() => return,
-                // The mirror retries after an error, and the shard map logs the outage.
                 _ = mirror.next() => sender.send_replace(mirror.get(&key).is_some()),
             };
         }

@@ -15,14 +15,14 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use quorate_client::internal::view_filter;
+use quorate_client::internal::{LiveMirror, view_filter};
 pub use quorate_client::streams::views::{
     Endpoint, Grant, ListGrants, ListPaths, ListRoutes, Path, PathId, Route, RouteState,
 };
 use quorate_core::{Key, Name, RecordValue, Revision, internal::view::shard_of_key};
 use tokio::sync::watch;
 
-use crate::{Client, Error, background::LogLimit, mirror::LiveMirror};
+use crate::{Client, Error};
 
 /// The rows of a view, kept current in memory until the last clone is dropped. The changes of one revision appear
 /// together. While the cluster is unreachable, the last rows stay and [`LiveTable::problem`] says so.
@@ -171,21 +171,14 @@ where
 
 /// Keeps a table current until its last handle is dropped.
 async fn update<T: RecordValue + Clone>(mut mirror: LiveMirror, table: watch::Sender<Contents<T>>) {
-    let mut log = LogLimit::default();
     loop {
         let changed = tokio::select! {
             biased;
             () = table.closed() => return,
             changed = mirror.next() => changed,
         };
-        let problem = changed.as_ref().err().map(ToString::to_string);
-        if let Some(error) = problem.as_ref().filter(|_| log.is_due()) {
-            tracing::warn!(view = %T::KIND, error, "cannot follow a view; retrying");
-        }
-
-        let changed = changed.unwrap_or_default();
         table.send_if_modified(|contents| {
-            contents.problem = problem;
+            contents.problem = mirror.problem();
             contents.refresh(&mirror, changed.iter().map(|(key, _)| key));
             !changed.is_empty()
         });

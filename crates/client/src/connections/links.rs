@@ -13,11 +13,11 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use quorate_core::{
-    ConnectionObservation, Epoch, Filter, Kind, Link, LinkEnd, LinkId, LinkReport, LinkState, Name,
-    Record, SessionId, internal::link::LINKS_MAX,
+    ConnectionObservation, Epoch, Filter, Key, Kind, Link, LinkEnd, LinkId, LinkReport, LinkState,
+    Name, Record, SessionId, internal::link::LINKS_MAX,
 };
 use quorate_platform::{log, task::inherit};
-use quorate_proto::{ConvertError, Reason, convert::Start, v1};
+use quorate_proto::{ConvertError, Reason, v1};
 use tokio::{
     sync::{Notify, watch},
     task::JoinHandle,
@@ -27,7 +27,7 @@ use tokio::{
 use crate::{
     call::{Call, Carried, Operation, Write, log_limit::LogLimit, rpc},
     client::Client,
-    streams::{mirror::Mirror, watch::WatchOptions},
+    streams::{live_mirror::LiveMirror, live_watch::LiveWatch},
 };
 
 /// The minimum interval between two reports, and between attempts after an error.
@@ -178,43 +178,27 @@ impl Task {
             worker: Some(self.worker.clone()),
             ..Filter::default()
         };
-        let options = WatchOptions {
-            start: Start::Snapshot,
-            filter,
-            resync: true,
-            ..WatchOptions::default()
-        };
-        let (mut mirror, mut log) = (Mirror::default(), LogLimit::default());
+        let mut mirror = LiveMirror::new(LiveWatch::new(&self.client, filter));
         loop {
-            let mut watch = self.client.watch(options.clone());
-            let error = loop {
-                let event = match watch.next().await {
-                    Ok(event) => event,
-                    Err(error) => break error,
-                };
-                let mut changes = Vec::new();
-                mirror.apply(event, |key, _, after| {
-                    changes.extend(key.id::<Link>().map(|id| (id, after.cloned())))
-                });
-                if !changes.is_empty() {
-                    self.view
-                        .send_modify(|view| changes.into_iter().for_each(|it| self.take(view, it)));
-                    self.observed.changed.notify_one();
-                }
-            };
-            if log.is_due() {
-                log::warn!(%error, "cannot follow the worker's links; retrying");
+            let changed = mirror.next().await;
+            if changed.is_empty() {
+                continue;
             }
-            mirror.reset_snapshot();
-            sleep(PAUSE).await;
+            self.view.send_modify(|links| {
+                for (key, _) in &changed {
+                    self.take(links, key, mirror.get(key));
+                }
+            });
+            self.observed.changed.notify_one();
         }
     }
 
     /// Applies a change. A link of another session of the worker counts as absent.
-    fn take(&self, links: &mut Records, (id, record): (LinkId, Option<Record>)) {
+    fn take(&self, links: &mut Records, key: &Key, record: Option<&Record>) {
+        let Some(id) = key.id::<Link>() else { return };
         match record {
-            Some(Record::Link(link)) if self.own_end(&id, &link).session == self.session => {
-                links.insert(id, link)
+            Some(Record::Link(link)) if self.own_end(&id, link).session == self.session => {
+                links.insert(id, link.clone())
             }
             _ => links.remove(&id),
         };

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use quorate_client::{
     Client, Error,
-    internal::{view_filter, when_some},
+    internal::{Changed, LiveMirror, view_filter, when_some},
 };
 use quorate_core::{
     Filter, Key, Kind, Name, Record, RecordValue as _, Worker, WorkerState,
@@ -17,10 +17,6 @@ use super::{
     Peer, ShardId,
     definition::Definition,
     table::{ListedOwner, Table},
-};
-use crate::{
-    background::LogLimit,
-    mirror::{Changed, LiveMirror},
 };
 
 /// The shard map, which keeps the table's remote owners current. Dropping it stops the table.
@@ -62,20 +58,16 @@ impl Map {
 
     /// Keeps the table current.
     pub(super) async fn run(mut self) {
-        let mut log = LogLimit::default();
         loop {
-            let followed = tokio::select! {
-                changed = self.routes.next() => changed.map(|changed| self.publish(&changed)),
-                changed = when_some(self.workers.as_mut().map(LiveMirror::next)) => changed.map(|changed| {
+            tokio::select! {
+                changed = self.routes.next() => self.publish(&changed),
+                changed = when_some(self.workers.as_mut().map(LiveMirror::next)) => {
                     if !changed.is_empty() {
                         self.find_successor();
                     }
-                }),
-            };
-            let problem = followed.err().map(|error| error.to_string());
-            if let Some(error) = problem.as_ref().filter(|_| log.is_due()) {
-                tracing::warn!(set = %self.definition.name, error, "cannot follow the shard map; retrying");
+                }
             }
+            let problem = self.routes.problem().or_else(|| self.workers.as_ref()?.problem());
             self.table.set_problem(problem);
         }
     }

@@ -8,6 +8,7 @@ use std::{
     sync::Arc,
 };
 
+use quorate_client::internal::LiveMirror;
 use quorate_core::Key;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
@@ -16,7 +17,6 @@ use super::{Values, decode_entry, name};
 use crate::{
     Error,
     background::LogLimit,
-    mirror::LiveMirror,
     user_value::{UserValue, blocking},
 };
 
@@ -106,30 +106,23 @@ impl<T> Clone for FollowedMap<T> {
 impl<T: DeserializeOwned + Send + Sync + 'static> Updater<T> {
     /// Runs until the last handle is dropped.
     async fn run(mut self) {
-        let mut log = LogLimit::default();
         loop {
             let changed = tokio::select! {
                 () = self.contents.closed() => return,
                 changed = self.mirror.next() => changed,
             };
-            match changed {
-                Ok(changed) if changed.is_empty() => self.refresh([]),
-                Ok(changed) => {
-                    let refresh = move || {
-                        self.refresh(changed.into_iter().map(|(key, _)| key));
-                        self
-                    };
-                    // It fails only if the runtime shuts down.
-                    let Ok(updater) = blocking(refresh).await else { return };
-                    self = updater;
-                }
-                Err(error) => {
-                    if log.is_due() {
-                        tracing::warn!(prefix = &*self.prefix, %error, "cannot follow a prefix; retrying");
-                    }
-                    self.publish(Vec::new(), Some(error.to_string()));
-                }
+            if changed.is_empty() {
+                self.refresh([]);
+                continue;
             }
+
+            let refresh = move || {
+                self.refresh(changed.into_iter().map(|(key, _)| key));
+                self
+            };
+            // It fails only if the runtime shuts down.
+            let Ok(updater) = blocking(refresh).await else { return };
+            self = updater;
         }
     }
 
@@ -160,10 +153,11 @@ impl<T: DeserializeOwned + Send + Sync + 'static> Updater<T> {
                 }
             }
         }
-        self.publish(changes, self.invalid.values().next().cloned());
+        self.publish(changes);
     }
 
-    fn publish(&self, changes: Vec<(String, Option<Arc<T>>)>, problem: Option<String>) {
+    fn publish(&self, changes: Vec<(String, Option<Arc<T>>)>) {
+        let problem = self.mirror.problem().or_else(|| self.invalid.values().next().cloned());
         let mut replaced = Vec::new();
         self.contents.send_if_modified(|contents| {
             let is_modified = !changes.is_empty();

@@ -9,8 +9,8 @@ use std::{
 };
 
 use quorate_client::{
-    Client, OwnedPartition, Start, WatchEvent, WatchOptions,
-    internal::{GrantView, any_status, confirmed_level, report_use, when_some},
+    Client, OwnedPartition, WatchEvent,
+    internal::{GrantView, LiveWatch, any_status, confirmed_level, report_use, when_some},
 };
 use quorate_core::{
     Name, Revision, SessionId,
@@ -26,11 +26,10 @@ use tokio::{
 use tokio_util::task::AbortOnDropHandle;
 
 use super::leases::Leases;
-use crate::denial::{Denials, is_denial};
 
 /// How often the cluster is asked for its feature level.
 const LEVEL_EVERY: Duration = Duration::from_secs(1);
-/// The pause before a watch or a report is repeated.
+/// The pause before a report is repeated.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
 const EVENTS_MAX: usize = 64;
 
@@ -156,28 +155,9 @@ async fn upgraded(client: Client) -> Revision {
 }
 
 async fn follow(client: Client, pool: Name, events: mpsc::Sender<PoolEvent>) {
-    let mut denials = Denials::default();
-    let filter = GrantView::filter(format!("{pool}/"));
+    let mut watch = LiveWatch::new(&client, GrantView::filter(format!("{pool}/")));
     loop {
-        let options = WatchOptions {
-            start: Start::Snapshot,
-            filter: filter.clone(),
-            resync: true,
-            ..WatchOptions::default()
-        };
-        let mut watch = client.watch(options);
-        // The previous watch may have ended in the middle of a snapshot.
-        let mut next = Ok(WatchEvent::Resync { revision: Revision(0) });
-        let error = loop {
-            match next {
-                Ok(event) => drop(events.send((pool.clone(), event, Instant::now())).await),
-                Err(error) => break error,
-            }
-            next = watch.next().await;
-        };
-        if !is_denial(&error) || denials.record() {
-            tracing::warn!(%error, %pool, "cannot follow the grants");
-        }
-        sleep(RETRY_AFTER).await;
+        let event = watch.next().await;
+        drop(events.send((pool.clone(), event, Instant::now())).await);
     }
 }

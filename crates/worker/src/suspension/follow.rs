@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, pin::pin, time::Duration};
 
 use futures::future::{BoxFuture, join_all};
-use quorate_client::{Client, Error, Start, WatchEvent, WatchOptions};
+use quorate_client::{Client, Error, internal::LiveWatch};
 use quorate_core::{
     Filter, Kind, Name, Revision,
     internal::deployment::{
@@ -20,15 +20,14 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::Journal;
 use crate::{
-    denial::{Denials, is_denial},
     flow::{PeerId, ProcessName},
     problems::{ProblemKind, Problems},
     shared_flow::SharedFlow,
     store::read_prefix,
 };
 
-/// Delay before a failed call is retried.
-const RETRY_AFTER: Duration = Duration::from_millis(200);
+/// How long a drain runs before its first report of progress.
+const FIRST_REPORT_AFTER: Duration = Duration::from_millis(200);
 /// How often progress is reported, and the problem of an interrupted command is renewed.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
 const ORDERS_MAX: usize = 16;
@@ -191,33 +190,16 @@ impl Suspensions {
     }
 }
 
-async fn follow(client: Client, network: Name, orders: mpsc::Sender<Delivery>) {
-    let mut denials = Denials::default();
-    while let Err(error) = forward(&client, &network, &orders).await {
-        if !is_denial(&error) || denials.record() {
-            tracing::warn!(%error, %network, "cannot read whether the network is suspended");
-        }
-        sleep(RETRY_AFTER).await;
-    }
-}
-
 /// The watch only triggers reads, which are linearizable.
-async fn forward(
-    client: &Client,
-    network: &Name,
-    orders: &mpsc::Sender<Delivery>,
-) -> Result<(), Error> {
-    let key_prefix = orders_prefix(network).into();
+async fn follow(client: Client, network: Name, orders: mpsc::Sender<Delivery>) {
+    let key_prefix = orders_prefix(&network).into();
     let filter = Filter { kinds: vec![Kind::Entry], key_prefix, ..Filter::default() };
-    let options =
-        WatchOptions { start: Start::Snapshot, filter, resync: true, ..WatchOptions::default() };
-    let mut watch = client.watch(options);
-    loop {
-        if let WatchEvent::Changes { .. } | WatchEvent::SnapshotEnd { .. } = watch.next().await? {
-            let order = read(client, network).await?;
-            if orders.send((network.clone(), task::id(), order)).await.is_err() {
-                return Ok(());
-            }
+    let mut watch = LiveWatch::new(&client, filter);
+    while !orders.is_closed() {
+        watch.next_revision().await;
+        match read(&client, &network).await {
+            Ok(order) => drop(orders.send((network.clone(), task::id(), order)).await),
+            Err(error) => watch.restart(&error),
         }
     }
 }
@@ -248,7 +230,8 @@ struct Confirmation {
 impl Confirmation {
     /// Reports progress until all of `drained` have ended, and then confirms.
     async fn run(self, flow: SharedFlow, drained: Vec<BoxFuture<'static, ()>>) {
-        let (mut drained, mut pause, mut reported) = (pin!(join_all(drained)), RETRY_AFTER, None);
+        let (mut drained, mut pause, mut reported) =
+            (pin!(join_all(drained)), FIRST_REPORT_AFTER, None);
         while timeout(pause, &mut drained).await.is_err() {
             let progress @ (in_flight, handled) = flow.with(|flow| flow.progress(&self.network));
             if reported.replace(progress) != Some(progress) {

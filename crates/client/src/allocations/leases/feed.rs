@@ -20,7 +20,7 @@ use tokio::{
 };
 
 use super::view::{GrantView, Observed};
-use crate::{client::Client, error::Error, streams::watch::WatchOptions};
+use crate::{client::Client, error::Error, streams::live_watch::LiveWatch};
 
 /// How many watches a client opens before its requests share them.
 const SEPARATE_MAX: usize = 16;
@@ -95,7 +95,8 @@ impl Feeds {
             false => (pool, Start::Snapshot),
         };
         let table = Arc::<Mutex<Table>>::default();
-        let run = follow(client.clone(), prefix.clone(), start, table.clone());
+        let watch = LiveWatch::starting_at(client, GrantView::filter(prefix.clone()), start);
+        let run = follow(watch, table.clone());
         let task = client.link().embedding.runtime().map(|it| it.spawn(inherit(run)));
         let feed = Arc::new(Feed { table, task });
         feeds.insert(prefix, Arc::downgrade(&feed));
@@ -131,21 +132,16 @@ impl Table {
     }
 }
 
-async fn follow(client: Client, prefix: String, mut start: Start, table: Arc<Mutex<Table>>) {
+async fn follow(mut watch: LiveWatch, table: Arc<Mutex<Table>>) {
     loop {
-        let filter = GrantView::filter(prefix.clone());
-        let mut watch =
-            client.watch(WatchOptions { start, filter, resync: true, ..WatchOptions::default() });
-        let error = loop {
-            match watch.next().await {
-                Ok(event) => table.lock().apply(event),
-                Err(error) => break error,
+        match watch.try_next().await {
+            Ok(event) => table.lock().apply(event),
+            Err(error) => {
+                for follower in table.lock().followers.values() {
+                    drop(follower.send_replace(Err(error.clone())));
+                }
+                sleep(RETRY).await;
             }
-        };
-
-        table.lock().followers.values().for_each(|it| drop(it.send_replace(Err(error.clone()))));
-        table.lock().view.reset_snapshot();
-        sleep(RETRY).await;
-        start = Start::Snapshot;
+        }
     }
 }

@@ -3,12 +3,10 @@
 use std::time::Duration;
 
 use quorate_core::{AllocationId, Epoch, LoadId, RevocationCause, internal::lease::Units};
-use quorate_platform::log;
 use tokio::{sync::watch, time::Instant};
 
 use super::{feed::Follower, view::Observed};
 use crate::{
-    call::log_limit::LogLimit,
     error::Error,
     sessions::{
         locks::LockLoss,
@@ -164,7 +162,6 @@ impl Drop for PoolGrant {
 
 /// Publishes the notices of a grant until it is gone.
 async fn listen(mut follower: Follower, notice: watch::Sender<Option<RevocationNotice>>) {
-    let mut log = LogLimit::default();
     loop {
         match follower.next().await {
             Ok(Some(seen)) => {
@@ -172,9 +169,7 @@ async fn listen(mut follower: Follower, notice: watch::Sender<Option<RevocationN
                 notice.send_if_modified(|it| std::mem::replace(it, new) != new);
             }
             Ok(None) => return,
-            Err(error) if log.is_due() => {
-                log::warn!(allocation = %follower.id, %error, "cannot listen for a revocation");
-            }
+            // The watch logs its failures, and retries.
             Err(_) => {}
         }
     }

@@ -77,11 +77,6 @@ impl GrantView {
         Some(changed)
     }
 
-    /// Discards a partly received snapshot, before the events of another watch.
-    pub(super) fn reset_snapshot(&mut self) {
-        self.mirror.reset_snapshot();
-    }
-
     /// Returns whether an update has completed.
     #[must_use]
     pub fn is_loaded(&self) -> bool {

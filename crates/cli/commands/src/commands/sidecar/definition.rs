@@ -8,8 +8,10 @@ use futures::{
     StreamExt as _,
     stream::{LocalBoxStream, unfold},
 };
-use quorate::internal::LiveMirror;
-use quorate_client::{Client, Error, Reason, internal::LogLimit};
+use quorate_client::{
+    Client, Error, Reason,
+    internal::{LiveMirror, LogLimit},
+};
 use quorate_core::{
     Filter, Kind, Name, Record,
     internal::shard_set::{ShardSet, former},
@@ -96,10 +98,14 @@ impl Records {
     }
 
     async fn advance(&mut self) {
-        if self.is_conclusive() && self.mirror.next().await.is_ok() && self.is_conclusive() {
-            return;
+        if self.is_conclusive() {
+            self.mirror.next().await;
+            if self.mirror.problem().is_none() && self.is_conclusive() {
+                return;
+            }
         }
 
+        // Coordinators of another release may respond now, so the filter is chosen again.
         let mut limit = LogLimit::default();
         loop {
             sleep(REOPEN_AFTER).await;

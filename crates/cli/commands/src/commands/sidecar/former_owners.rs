@@ -3,19 +3,16 @@
 //! A split or merge gives processes to their new partition immediately. The former owner keeps a deleted partition that lists
 //! them, until it has stopped them or its session has ended.
 
-use quorate::internal::LiveMirror;
-use quorate_client::{Client, OwnedPartition, internal::LogLimit};
+use quorate_client::{Client, OwnedPartition, internal::LiveMirror};
 use quorate_core::{
     Filter, Kind, Name, Partition, PartitionState, RecordValue as _, internal::replaced_by,
 };
-use quorate_platform::log;
 
 /// Follows the partitions of one network.
 pub(super) struct FormerOwners {
     partitions: LiveMirror,
     /// The processes of the deleted partitions.
     leaving: Vec<Name>,
-    log: LogLimit,
 }
 
 impl FormerOwners {
@@ -23,18 +20,13 @@ impl FormerOwners {
         let network = Some(network.clone());
         let filter = Filter { kinds: vec![Kind::Partition], network, ..Filter::default() };
         let partitions = LiveMirror::open(client, filter).await?;
-        Ok(Self { leaving: leaving(&partitions), partitions, log: LogLimit::default() })
+        Ok(Self { leaving: leaving(&partitions), partitions })
     }
 
     /// Waits until the answers may have changed. Logs and retries failures. Cancel safe.
     pub(super) async fn changed(&mut self) {
-        match self.partitions.next().await {
-            Ok(changed) if changed.is_empty() => {}
-            Ok(_) => self.leaving = leaving(&self.partitions),
-            Err(error) if self.log.is_due() => {
-                log::warn!(%error, "cannot follow the network's partitions; retrying");
-            }
-            Err(_) => {}
+        if !self.partitions.next().await.is_empty() {
+            self.leaving = leaving(&self.partitions);
         }
     }
 

@@ -6,10 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::select_all;
-use quorate::internal::{LiveMirror, destination};
+use quorate::internal::destination;
 use quorate_client::{
     Client, Error,
-    internal::{LogLimit, view_filter},
+    internal::{LiveMirror, view_filter},
 };
 use quorate_core::{Epoch, Key, Kind, Name, RecordValue as _, streams::view::Route};
 use quorate_platform::log;
@@ -32,7 +32,6 @@ struct OwnerMap {
     /// The entries that the program has, or `None` before its first map.
     sent: Option<BTreeMap<Key, Owner>>,
     dirty: BTreeSet<Key>,
-    log: LogLimit,
 }
 
 impl OwnerMaps {
@@ -80,26 +79,13 @@ impl OwnerMap {
     async fn open(client: &Client, name: &Name) -> Result<Self, Error> {
         let routes = LiveMirror::open(client, view_filter(Kind::Route, Some(name))).await?;
         let dirty = routes.keys().cloned().collect();
-        Ok(Self {
-            name: name.clone(),
-            routes,
-            count: None,
-            is_named: false,
-            sent: None,
-            dirty,
-            log: LogLimit::default(),
-        })
+        Ok(Self { name: name.clone(), routes, count: None, is_named: false, sent: None, dirty })
     }
 
     /// Waits until the map may have changed. Logs and retries failures. Cancel safe.
     async fn changed(&mut self) {
-        match self.routes.next().await {
-            Ok(changed) => self.dirty.extend(changed.into_iter().map(|(key, _)| key)),
-            Err(error) if self.log.is_due() => {
-                log::warn!(%error, "cannot follow the owners of partitions; retrying");
-            }
-            Err(_) => {}
-        }
+        let changed = self.routes.next().await;
+        self.dirty.extend(changed.into_iter().map(|(key, _)| key));
     }
 
     /// Returns the entries that have changed since the last call, if any have. The first call returns all, even if there are none.

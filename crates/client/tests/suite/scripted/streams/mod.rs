@@ -1,6 +1,7 @@
 //! Watches on coordinators that break streams, redeliver events or belong to another cluster
 //! (guarantees 7 to 12).
 
+mod live;
 mod pages;
 
 use std::time::Duration;
