@@ -16,7 +16,6 @@ mod caller;
 mod command;
 mod components;
 mod control_groups;
-mod denial;
 mod directory;
 mod failed;
 mod files;

@@ -70,7 +70,8 @@ pub(super) struct Done(PartitionId, Outcome);
 pub(super) struct Hosting<'a> {
     owner: &'a Owner,
     set: Definition,
-    client: Client,
+    /// Makes the host's fenced writes.
+    pub(super) client: Client,
     owned: BTreeMap<PartitionId, Owned<'a>>,
     incoming: BTreeMap<PartitionId, Incoming>,
     followed: BTreeMap<PartitionId, Followed>,
@@ -134,7 +135,6 @@ impl Drop for Work {
 }
 
 impl<'a> Hosting<'a> {
-    /// `client` makes the host's fenced writes.
     pub(super) fn new(owner: &'a Owner, set: Definition, client: Client) -> Self {
         let (owned, incoming, followed, retained, work, ended) = Default::default();
         Self { owner, set, client, owned, incoming, followed, retained, work, ended }
@@ -157,6 +157,7 @@ impl<'a> Hosting<'a> {
                 Directive::Suspend => self.serving().for_each(|it| it.suspend()),
                 Directive::Continue(partition) => self.continue_in(&partition),
                 Directive::Resume => self.serving().for_each(Serving::resume),
+                Directive::Restored(successor) => self.client = successor.client(&self.client),
             }
         }
         holder.notify();

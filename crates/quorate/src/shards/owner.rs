@@ -7,7 +7,7 @@ use std::{sync::Arc, time::Duration};
 
 use quorate_client::{
     OwnedPartition, Reason, SessionOptions,
-    internal::{Holder, HolderOptions, RunLock, Successor, is_denial},
+    internal::{Holder, HolderOptions, OnRejection, RunLock},
 };
 use quorate_core::{Name, ShardSetOptions};
 use tokio::{
@@ -28,11 +28,7 @@ use super::{
     shard::{Inbox, Remark},
     table::Table,
 };
-use crate::{
-    Client, Error,
-    background::{LogLimit, OwnerClients},
-    host::Host,
-};
+use crate::{Client, Error, background::OwnerClients, host::Host};
 
 /// The timeout for leaving, which never succeeds for the last copy that stops.
 const LEAVE_MAX: Duration = Duration::from_secs(3);
@@ -103,13 +99,7 @@ impl Owner {
                 }
                 () = term.serve(&mut remarks) => {}
             }
-            let is_idle = term.holder.session().is_none() && !self.stop.is_cancelled();
-            if let Some(clients) = term.clients.after_restore().filter(|_| is_idle) {
-                tracing::warn!(%set, "the cluster was restored; registering again");
-                term = Term::new(&self, &served, clients);
-                continue;
-            }
-            let clients = term.clients.clone();
+            let clients = term.clients();
             self.table.set_has_left(term.is_leaving || self.stop.is_cancelled());
             self.table.set_ready(self.stop.is_cancelled());
             term.leave().await;
@@ -153,16 +143,6 @@ impl Owner {
             }
             present.changed().await.expect("the table has the sender");
         }
-    }
-
-    /// Makes a copy unready that is denied, or finds another cluster than its own, and lets its routers say why.
-    /// Returns whether it was such an error.
-    fn note_failure(&self, error: &quorate_client::Error) -> bool {
-        let is_denied = is_denial(error) || error.reason() == Some(Reason::WrongCluster);
-        if is_denied {
-            self.table.note_denial(error.message());
-        }
-        is_denied
     }
 
     /// Completes if the drop of a node blocks the host, and nothing can be saved without the host.
@@ -216,7 +196,6 @@ impl Drop for Owner {
 /// The worker, from its registration until it leaves.
 struct Term<'a> {
     owner: &'a Owner,
-    clients: OwnerClients,
     holder: Holder,
     hosting: Hosting<'a>,
     /// Whether the owner was stopped or the set paused.
@@ -247,37 +226,39 @@ impl<'a> Term<'a> {
                 .warm_up_ms
                 .filter(|_| hands_over)
                 .map(Duration::from_millis),
+            on_rejection: OnRejection::Retry,
             lock: owner.lock.clone(),
             loads: owner.inbox.loads.clone(),
             peers: owner.inbox.peers.clone(),
             units: owner.copy.units.clone(),
         };
-        let (holder, hosting) = (
-            Holder::new(ownership, options),
-            Hosting::new(owner, set.clone(), clients.fenced.clone()),
-        );
+        let holder = Holder::new(ownership, options);
+        let hosting = Hosting::new(owner, set.clone(), clients.fenced);
         owner.table.set_ready(holder.lifecycle.is_ready());
-        Self { owner, clients, holder, hosting, is_leaving: false }
+        Self { owner, holder, hosting, is_leaving: false }
+    }
+
+    /// Returns the clients of the cluster that the worker belongs to now.
+    fn clients(&self) -> OwnerClients {
+        OwnerClients { control: self.holder.client().clone(), fenced: self.hosting.client.clone() }
     }
 
     async fn register(&mut self) -> Result<(), Error> {
         let Owner { wanted, worker, address, .. } = self.owner;
-        while self.holder.session().is_none() {
-            self.holder.advance(true).await.map_err(|error| match error.reason() {
-                Some(Reason::AlreadyExists) => Error::Invalid(format!(
-                    "another live process serves {} at {address}, or as {worker}",
-                    wanted.name
-                )),
-                _ => error.into(),
-            })?;
-        }
-        Ok(())
+        self.holder.register().await.map_err(|error| match error.reason() {
+            Some(Reason::AlreadyExists) => Error::Invalid(format!(
+                "another live process serves {} at {address}, or as {worker}",
+                wanted.name
+            )),
+            _ => error.into(),
+        })
     }
 
-    /// Serves until the copy must leave and has handed off every shard, or the cluster was restored.
+    /// Serves until the copy must leave and has handed off every shard.
     async fn serve(&mut self, remarks: &mut Remarks) {
-        let Self { owner, clients, holder, hosting, is_leaving } = self;
-        let (set, mut log, mut is_paused) = (&owner.wanted.name, LogLimit::default(), false);
+        let Self { owner, holder, hosting, is_leaving } = self;
+        let set = &owner.wanted.name;
+        let mut is_paused = false;
         let mut is_stopped = false;
         loop {
             if is_paused {
@@ -324,20 +305,13 @@ impl<'a> Term<'a> {
                     Remark::Lagging(standby) => holder.lifecycle.standby_lags(it.id(), it.epoch(), &standby),
                 },
                 () = owner.events.read.notified() => holder.lifecycle.progressed(Instant::now()),
-                advanced = holder.advance(true) => if let Err(error) = advanced {
-                    let is_denied = owner.note_failure(&error);
-                    // Without a session, the worker has no shards left.
-                    if holder.session().is_none() && Successor::seen_by(&clients.control).is_some() {
-                        return;
+                advanced = holder.advance(true) => {
+                    debug_assert!(advanced.is_ok(), "no error is final with `OnRejection::Retry`");
+                    // It makes this copy unready, and lets its routers say why.
+                    if let Some(denial) = holder.take_denial() {
+                        owner.table.note_denial(denial.message());
                     }
-                    // Nor can it get its shards back once a successor has taken its name.
-                    if is_stopped && (is_denied || error.reason() == Some(Reason::AlreadyExists)) {
-                        holder.insist();
-                    }
-                    if log.is_due() {
-                        tracing::warn!(%set, %error, "cannot take shards; retrying");
-                    }
-                },
+                }
             }
         }
     }

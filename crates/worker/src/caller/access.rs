@@ -5,11 +5,15 @@
 
 use std::time::{Duration, SystemTime};
 
-use quorate_client::{Client, Error, dataflow::senders, internal::Successor};
+use quorate_client::{
+    Client, Error,
+    dataflow::senders,
+    internal::{Successor, is_denial},
+};
 use quorate_core::Name;
 use tokio::{sync::watch, time::sleep};
 
-use crate::{denial::is_denial, host::LinkHealth, link::CHECK_TIMEOUT, message::Cause};
+use crate::{host::LinkHealth, link::CHECK_TIMEOUT, message::Cause};
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 

@@ -35,8 +35,8 @@ use std::{
 
 use futures::future::BoxFuture;
 use quorate_client::{
-    Client, Error, Reason, SessionOptions, WorkerProfile,
-    internal::{Holder, HolderOptions, RunLock, Successor},
+    Client, Error, SessionOptions, WorkerProfile,
+    internal::{Holder, HolderOptions, OnRejection, RunLock},
 };
 use quorate_core::{
     Name, PartitionId, Resources,
@@ -64,7 +64,7 @@ use crate::{
 type End<'a> = std::pin::Pin<&'a mut (dyn Future<Output = ()> + Send)>;
 type Emit<'a> = &'a mut (dyn FnMut(WorkerEvent) + Send);
 
-/// Delay before registration is retried.
+/// Delay before the check of the address is retried.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
 /// The configuration of a worker.
@@ -257,7 +257,7 @@ impl Worker {
     }
 
     async fn serve(self, mut end: End<'_>, mut emit: Emit<'_>) -> Result<(), WorkerError> {
-        let Self { mut client, name, options, components } = self;
+        let Self { client, name, options, components } = self;
         let acceptor = ports::checked_acceptor(&options, &components, client.security())?;
         let watchdog =
             Watchdog::of_program(options.aborts_when_stuck).map_err(WorkerError::Thread)?;
@@ -273,34 +273,19 @@ impl Worker {
             () = &mut end => return Ok(()),
         }
 
-        let own = holders(&client, &name, &profile, &options);
-        let mut holder = own(&client);
+        let mut holder = holder(&client, &name, &profile, &options);
         loop {
-            let advanced = tokio::select! {
-                advanced = holder.advance(true) => advanced,
+            tokio::select! {
+                advanced = holder.advance(true) => advanced?,
                 () = &mut end => break,
-            };
-            let session = match advanced.map(|()| holder.session()) {
-                Ok(Some(session)) => session.id(),
-                Ok(None) => continue,
-                Err(error) if error.reason() == Some(Reason::WrongCluster) => {
-                    client = follow_restore(&client).ok_or(error)?;
-                    holder = own(&client);
-                    continue;
-                }
-                Err(error) if may_register_later(&error) => {
-                    tracing::warn!(%error, "cannot register yet");
-                    sleep(RETRY_AFTER).await;
-                    continue;
-                }
-                Err(error) => return Err(error.into()),
-            };
+            }
+            let Some(session) = holder.session() else { continue };
             emit(WorkerEvent::Registered { address: profile.address.clone() });
             let listener = listener.try_clone().and_then(TcpListener::from_std).map_err(listen)?;
             let start = Incarnation::start(
-                client.clone(),
+                holder.client().clone(),
                 name.clone(),
-                session,
+                session.id(),
                 &options,
                 &components,
                 (listener, acceptor.clone()),
@@ -320,14 +305,8 @@ impl Worker {
     }
 }
 
-/// Returns a function that makes the worker's holder for a client. A later run takes over from this one once it
-/// and its commands are dead.
-fn holders<'a>(
-    client: &Client,
-    name: &'a Name,
-    profile: &'a WorkerProfile,
-    worker: &'a WorkerOptions,
-) -> impl Fn(&Client) -> Holder + use<'a> {
+/// Creates the worker's holder. A later run takes over from this one once it and its commands are dead.
+fn holder(client: &Client, name: &Name, profile: &WorkerProfile, worker: &WorkerOptions) -> Holder {
     let lock = RunLock::acquire(client, None, &format!("worker-{name}"));
     // A drain has its own limits.
     let handoff_timeout = Duration::MAX;
@@ -335,16 +314,12 @@ fn holders<'a>(
     let options = HolderOptions {
         reports_loads: true,
         handoff_timeout,
+        on_rejection: OnRejection::FailIfLasting,
         lock,
         units,
         ..HolderOptions::default()
     };
-    move |it| {
-        Holder::new(
-            it.own_partitions(name, profile.clone(), worker.session.clone()),
-            options.clone(),
-        )
-    }
+    Holder::new(client.own_partitions(name, profile.clone(), worker.session.clone()), options)
 }
 
 /// Checks the worker's address, as soon as the cluster responds.
@@ -361,22 +336,6 @@ async fn check_address(joining: &Joining<'_>, client: &Client) -> Result<(), Wor
 fn bind(address: SocketAddr) -> io::Result<(SocketAddr, std::net::TcpListener)> {
     let listener = quorate_platform::net::listen(address)?;
     Ok((listener.local_addr()?, listener))
-}
-
-/// Returns a client for the restored cluster that responded to `client`, or `None` if the other
-/// cluster is not a restored one.
-fn follow_restore(client: &Client) -> Option<Client> {
-    let successor = Successor::seen_by(client)?;
-    tracing::warn!("the cluster was restored; registering again");
-    Some(successor.client(client))
-}
-
-/// Returns whether an outage caused the error. An outage longer than the TTL also expires the
-/// session being registered.
-fn may_register_later(error: &quorate_client::Error) -> bool {
-    error.is_retryable()
-        || error.kind() == quorate_client::ErrorKind::OutcomeUnknown
-        || error.reason() == Some(Reason::SessionExpired)
 }
 
 /// Builds the profile with which the worker registers.

@@ -7,6 +7,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use quorate_client::internal::Denials;
 use tokio::{
     sync::Notify,
     time::{Instant, sleep},
@@ -14,7 +15,6 @@ use tokio::{
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::{
-    denial::Denials,
     flow::PeerId,
     link::{CallError, Identity, connect},
     shared_flow::SharedFlow,

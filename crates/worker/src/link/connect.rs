@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures::stream;
 use hyper_util::client::legacy::connect::HttpConnector;
-use quorate_client::dataflow::senders;
+use quorate_client::{dataflow::senders, internal::is_denial};
 use quorate_proto::v1::{self, link_service_client::LinkServiceClient};
 use quorate_tls::{Connector, Expected, internal::HANDSHAKE_MAX};
 use tokio::{sync::oneshot, time::timeout};
@@ -15,7 +15,7 @@ use super::{
     CHECK_TIMEOUT, CONNECTION_WINDOW_BYTES, GREETING_TIMEOUT, Identity, KEEP_ALIVE_INTERVAL,
     KEEP_ALIVE_TIMEOUT, OpenLink, SECURED, STREAM_WINDOW_BYTES, TICKET,
 };
-use crate::{denial::is_denial, flow::PeerId, shared_flow::SharedFlow};
+use crate::{flow::PeerId, shared_flow::SharedFlow};
 
 const NO_TLS: &str = "it requires TLS: provide a CA, and a client certificate or a token";
 

@@ -284,6 +284,14 @@ impl Ownership {
         }
     }
 
+    /// Registers with another cluster, which knows none of the worker's sessions.
+    fn start_over(&mut self, client: Client) {
+        self.registration.client = client;
+        self.registration.predecessor = None;
+        self.name_wait_timeout = Duration::ZERO;
+        self.open(Duration::ZERO);
+    }
+
     fn open(&mut self, pause: Duration) {
         self.stage = Stage::Opening(self.registration.open(pause));
     }

@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 use parking_lot::Mutex;
 use quorate_client::{
     Client, Error, Ownership, OwnershipEvent, Reason, SessionLoss, SessionOptions, WorkerProfile,
+    internal::{Holder, HolderOptions, OnRejection},
     sessions::session::Clock,
 };
 use quorate_core::{Epoch, Name, PartitionId, RestoreEpoch, Revision};
@@ -290,4 +291,21 @@ async fn a_worker_watches_all_kinds_on_a_coordinator_that_does_not_know_holdings
     assert_eq!(next_events(&mut ownership, 2).await, ["registered 0.1", "assigned net/0 0.3"]);
     let filter = one.watches()[1].filter.clone().unwrap();
     assert_eq!((filter.kinds, filter.worker), (vec![], "w1".to_owned()));
+}
+
+fn holder(coordinator: &Coordinator, on_rejection: OnRejection) -> Holder {
+    let ownership = own(&without_deduplication(&[coordinator.endpoint()]));
+    Holder::new(ownership, HolderOptions { on_rejection, ..HolderOptions::default() })
+}
+
+#[tokio::test(crate = "simulated")]
+async fn a_denied_registration_is_final_unless_the_holder_retries() {
+    for policy in [OnRejection::Fail, OnRejection::FailIfLasting, OnRejection::Retry] {
+        let one = Coordinator::new([]);
+        one.refuse_to_open([Status::permission_denied("no role")]);
+        let mut holder = holder(&one, policy);
+        let advanced = soon("the denial", holder.advance(true)).await;
+        assert_eq!(advanced.is_ok(), policy == OnRejection::Retry, "{policy:?}");
+        assert!(holder.take_denial().is_some());
+    }
 }

@@ -14,7 +14,7 @@ use std::{
 
 use futures::future::join_all;
 use quorate_client::{
-    Client, Error, OwnedPartition, Reason, WatchEvent,
+    Client, Error, OwnedPartition, WatchEvent,
     internal::{Holder, release_by},
 };
 use quorate_core::{ClusterId, Epoch, Name, PartitionId, SessionId, internal::replaced_by};
@@ -38,7 +38,6 @@ use super::{
 use crate::{
     components::{Component, Components},
     control_groups::ControlGroups,
-    denial::{Denials, is_denial},
     directory::{Directory, Feed, Placements, WatchedNews, follow},
     flow::{PeerId, ProcessName, RunId},
     link::{Authorizer, Identity, Inbound, LinkServer},
@@ -61,8 +60,6 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 const UNREACHABLE_MAX: Duration = Duration::from_secs(18);
 /// Delay before a request to the cluster is retried.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
-/// How long the cluster may deny this worker before it exits: a rotated token file is read within 5 s.
-const DENIED_MAX: Duration = Duration::from_secs(10);
 
 /// The state of a worker for the lifetime of one session.
 pub(super) struct Incarnation {
@@ -186,7 +183,6 @@ impl Incarnation {
         mut end: Pin<&mut (dyn Future<Output = ()> + Send)>,
         emit: &mut (impl FnMut(WorkerEvent) + Send),
     ) -> Result<bool, Error> {
-        let mut denials = Denials::default();
         let mut loads = interval(self.limits.load_interval);
         loads.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut callers = interval(CALLERS_EVERY);
@@ -200,22 +196,9 @@ impl Incarnation {
                 return Ok(false);
             }
             tokio::select! {
-                advanced = holder.advance(true) => match advanced {
-                    Ok(()) => {}
-                    Err(error) if error.reason() == Some(Reason::WrongCluster) => {
-                        // The keep-alives end the session, and registering again decides what follows.
-                        tracing::debug!(%error, "another cluster responds");
-                    }
-                    Err(error) => {
-                        if !is_denial(&error) {
-                            tracing::warn!(%error, "the cluster is unreachable");
-                        } else if denials.record() {
-                            tracing::warn!(%error, "access is denied: the worker stops unless it is restored");
-                        } else if denials.have_lasted(DENIED_MAX) {
-                            self.stop_all(emit).await;
-                            return Err(error);
-                        }
-                    }
+                advanced = holder.advance(true) => if let Err(error) = advanced {
+                    self.stop_all(emit).await;
+                    return Err(error);
                 },
                 Some((feed, event)) = self.watched.1.recv() => self.on_watch_event(&feed, event, emit).await,
                 (network, has_ended) = self.suspensions.changed() => self.on_suspension_change(&network, has_ended, emit).await,

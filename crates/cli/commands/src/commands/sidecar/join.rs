@@ -6,19 +6,13 @@ use anyhow::{Result, bail};
 use quorate::{Error, internal};
 use quorate_client::{
     Client, WorkerProfile,
-    internal::{HolderOptions, RunLock},
+    internal::{HolderOptions, RunLock, is_transient},
 };
 use quorate_core::internal::shard_set::{SHARDS, ShardSet};
 use quorate_platform::log;
 use tokio::{runtime::Handle, time::sleep};
 
-use super::{
-    Context,
-    definition::Definition,
-    explain,
-    mode::Mode,
-    worker::{Worker, is_transient},
-};
+use super::{Context, definition::Definition, explain, mode::Mode, worker::Worker};
 use crate::{args::Sidecar as Args, failure::Failure};
 
 const RETRY_AFTER: Duration = Duration::from_millis(500);

@@ -17,7 +17,7 @@ use std::{
 };
 
 use quorate_client::{
-    Client, Error, ErrorKind, OwnedPartition, Reason, SessionOptions, WorkerProfile,
+    Client, Error, OwnedPartition, SessionOptions, WorkerProfile,
     internal::{Directive, Holder, HolderOptions, Loads, LogLimit, Peers, Step, release_by},
     sessions::session::{BootClock, Clock as _},
 };
@@ -151,6 +151,8 @@ impl Worker {
                     self.is_suspended = false;
                     Some(Event::Resumed)
                 }
+                // The sidecar exits after a restore.
+                Directive::Restored(_) => None,
             };
             event.iter().for_each(|it| program.send(it));
         }
@@ -298,15 +300,7 @@ impl Worker {
     pub(super) async fn advance(&mut self) -> Result<(), Error> {
         // Grants wait until the lease covers the program's deadline.
         let takes_events = self.lease_deadline().is_none_or(|until| until >= self.idle_until);
-        match self.holder.advance(takes_events).await {
-            Err(error) if is_transient(&error) => {
-                if self.log.is_due() {
-                    log::warn!(%error, "cannot take partitions; retrying");
-                }
-                Ok(())
-            }
-            advanced => advanced,
-        }
+        self.holder.advance(takes_events).await
     }
 
     /// Handles `suspended`.
@@ -430,13 +424,6 @@ impl Worker {
             log::warn!(error, "cannot leave; the partitions move when the session expires");
         }
     }
-}
-
-/// Returns whether an idempotent step may succeed later, possibly with a new session.
-pub(super) fn is_transient(error: &Error) -> bool {
-    let has_expired = error.reason() == Some(Reason::SessionExpired);
-    (error.is_retryable() || has_expired || error.kind() == ErrorKind::OutcomeUnknown)
-        && error.reason() != Some(Reason::WrongCluster)
 }
 
 #[cfg(test)]

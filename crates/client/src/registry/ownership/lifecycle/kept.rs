@@ -23,7 +23,8 @@ use quorate_core::{
 use tokio::time::Instant;
 
 use super::{
-    Departure, Directive, Entry, Lifecycle, Notice, OwnedPartition, OwnershipEvent, Phase, Step,
+    Departure, Directive, Entry, Lifecycle, Notice, OwnedPartition, OwnershipEvent, Phase,
+    Readiness, Step,
 };
 use crate::sessions::session::SessionLoss;
 
@@ -133,6 +134,16 @@ impl Lifecycle {
             }
         }
         self.cancel_warm_ups();
+    }
+
+    /// Discards all that is kept, because the restored data may be older than that state. The host is new to that cluster.
+    pub(in crate::registry::ownership) fn restored(&mut self, now: Instant) {
+        for id in self.ids() {
+            if self.entries[&id].is_kept() {
+                self.discard_kept(&id, now);
+            }
+        }
+        self.readiness = Readiness::default();
     }
 
     /// Holds back an event of the new session, if the host still has its partition from the old one.

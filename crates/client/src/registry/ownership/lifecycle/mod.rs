@@ -39,6 +39,7 @@ use tokio::time::Instant;
 pub(super) use self::kept::{Answer, Question};
 use self::{answers::FailingTasks, kept::Kept, readiness::Readiness, timers::Progress};
 use super::{IncomingPartition, OwnedPartition, OwnershipEvent, holder::HolderOptions};
+use crate::internal::Successor;
 
 /// Longer timeouts mean never, and could overflow the clock.
 const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 3_600);
@@ -83,6 +84,8 @@ pub enum Directive {
     Continue(OwnedPartition),
     /// The host has a valid lease again.
     Resume,
+    /// The cluster was restored, and the worker registers with the new one. Write to that one from now on.
+    Restored(Successor),
 }
 
 /// What the cluster must be told.
@@ -269,6 +272,11 @@ impl Lifecycle {
     #[must_use]
     pub fn is_stopping(&self) -> bool {
         self.stop.is_some()
+    }
+
+    /// Returns whether the host stops for good.
+    pub(super) fn is_exiting(&self) -> bool {
+        self.is_exiting
     }
 
     /// Returns whether the host leaves even at the cost of its state.

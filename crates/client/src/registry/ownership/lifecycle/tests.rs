@@ -330,3 +330,29 @@ fn every_host_that_does_not_answer_a_revocation_is_stopped_within_a_second_of_it
         assert!((GRACE..=GRACE + Duration::from_secs(1)).contains(&waited), "{waited:?}");
     }
 }
+
+#[test]
+fn a_restore_discards_kept_state_before_the_host_hears_of_a_new_grant() {
+    let mut lifecycle =
+        Lifecycle::new(&HolderOptions { keeps_state: true, ..HolderOptions::default() });
+    let held = partition(1);
+    let now = Instant::now();
+    lifecycle.apply(OwnershipEvent::Assigned(held.clone()), now);
+    lifecycle.apply(OwnershipEvent::SessionLost(SessionLoss::Unheard), now);
+    assert!(lifecycle.keeps_any());
+    lifecycle.directives.clear();
+
+    lifecycle.restored(now);
+    assert!(matches!(
+        lifecycle.directives.pop_front(),
+        Some(Directive::Own(_, _, Step::Discard(_)))
+    ));
+    assert!(!lifecycle.keeps_any());
+
+    let is_load = |directive: &Directive| matches!(directive, Directive::Own(_, _, Step::Load));
+    lifecycle.apply(OwnershipEvent::Registered(SessionId::default()), now);
+    lifecycle.apply(OwnershipEvent::Assigned(partition(2)), now);
+    assert!(!lifecycle.directives.iter().any(is_load));
+    assert!(lifecycle.stopped(held.id(), held.epoch(), now));
+    assert!(lifecycle.directives.iter().any(is_load));
+}

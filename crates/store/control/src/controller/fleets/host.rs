@@ -120,7 +120,10 @@ impl Run {
                     self.open.remove(it.id());
                     continue;
                 }
-                Directive::Suspend | Directive::Continue(_) | Directive::Resume => {
+                Directive::Suspend
+                | Directive::Continue(_)
+                | Directive::Resume
+                | Directive::Restored(_) => {
                     unreachable!("its lease never runs out")
                 }
             };

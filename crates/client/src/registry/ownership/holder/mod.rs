@@ -6,6 +6,11 @@
 //! ```
 //!
 //! Invariant: a lost session is closed, and a new one opened, only after the host has stopped or suspended all that it held.
+//!
+//! The holder also retries and registers again, so a host sees only directives and final errors.
+
+pub(crate) mod denials;
+pub(crate) mod recovery;
 
 use std::{sync::Arc, time::Duration};
 
@@ -18,9 +23,9 @@ use quorate_core::{
     },
 };
 use quorate_platform::log;
-use quorate_proto::Reason;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
+use self::recovery::{OnRejection, Recovery};
 use super::{
     Ownership, OwnershipEvent, Stage,
     calls::{AnnounceStop, end_crashed},
@@ -41,8 +46,6 @@ use crate::{
     sessions::session::Session,
 };
 
-/// How many TTLs a previous run's session may hold the name. A new leader restarts its TTL.
-const PREVIOUS_RUN_TTLS: u32 = 3;
 /// The timeout for announcing a stop, which never succeeds for the last member of a cluster.
 const ANNOUNCE_MAX: Duration = Duration::from_secs(3);
 
@@ -75,6 +78,8 @@ pub struct HolderOptions {
     pub handoff_timeout: Duration,
     /// How long its stop waits for its successors to warm up.
     pub stop_warm_up: Option<Duration>,
+    /// Which errors are final for it.
+    pub on_rejection: OnRejection,
 
     /// The lock that proves its death.
     pub lock: Option<Arc<RunLock>>,
@@ -99,6 +104,7 @@ impl Default for HolderOptions {
             load_timeout: None,
             handoff_timeout: Duration::from_secs(10),
             stop_warm_up: None,
+            on_rejection: OnRejection::Fail,
             lock: None,
             loads: Loads::default(),
             peers: Peers::default(),
@@ -124,7 +130,7 @@ pub struct Holder {
     /// A lost session, until the host has stopped its partitions.
     lost: Option<Session>,
     announcing: Option<BoxFuture<'static, bool>>,
-    name_taken_since: Option<Instant>,
+    recovery: Recovery,
     retry_at: Option<Instant>,
     log: LogLimit,
 }
@@ -145,7 +151,7 @@ impl Holder {
             registered: None,
             lost: None,
             announcing: None,
-            name_taken_since: None,
+            recovery: Recovery::default(),
             retry_at: None,
             log: LogLimit::default(),
         }
@@ -162,12 +168,33 @@ impl Holder {
         self.lifecycle.directives.pop_front()
     }
 
+    /// Returns the client of the cluster that the worker belongs to. It changes after a restore.
+    #[must_use]
+    pub fn client(&self) -> &Client {
+        &self.ownership.registration.client
+    }
+
+    /// Registers the worker for the first time, for a host that must not wait out an outage at its start.
+    ///
+    /// # Errors
+    /// Fails like [`Ownership::next`], but waits for three TTLs while the name is taken.
+    pub async fn register(&mut self) -> Result<(), Error> {
+        while self.registered.is_none() {
+            self.step(true).await?;
+        }
+        Ok(())
+    }
+
     /// Talks to the cluster until something has happened. Take the directives before and after. Without
     /// `takes_events`, it only reports and keeps time. Cancel safe.
     ///
     /// # Errors
-    /// Fails like [`Ownership::next`], but waits for three TTLs while the name is taken. The next call retries.
+    /// Fails only with an error that is final according to [`HolderOptions::on_rejection`].
     pub async fn advance(&mut self, takes_events: bool) -> Result<(), Error> {
+        self.step(takes_events).await.or_else(|error| self.recover(error))
+    }
+
+    async fn step(&mut self, takes_events: bool) -> Result<(), Error> {
         self.notify();
         if let Some(lost) = self.lost.take_if(|_| !self.lifecycle.discards_any()) {
             self.ownership.registration.predecessor = Some(lost);
@@ -326,10 +353,6 @@ impl Holder {
         self.ownership.session().into_iter().for_each(Session::abandon);
     }
 
-    fn client(&self) -> &Client {
-        &self.ownership.registration.client
-    }
-
     fn worker(&self) -> &Name {
         &self.ownership.registration.worker
     }
@@ -345,7 +368,8 @@ impl Holder {
                 if let Some(session) = self.session() {
                     session.lease().allow_suspension(self.options.keeps_state);
                 }
-                (self.name_taken_since, self.ownership.registration.predecessor) = (None, None);
+                self.recovery = Recovery::default();
+                self.ownership.registration.predecessor = None;
             }
             OwnershipEvent::SessionLost(loss) => {
                 log::warn!(worker = %self.worker(), ?loss, "the session and its partitions are lost; registering again");
@@ -401,29 +425,6 @@ impl Holder {
         if matches!(report, Report::PreloadFailed(_)) {
             self.ownership.ready(&id);
         }
-    }
-
-    /// Passes on an error, unless it is part of waiting for the worker's name.
-    fn excuse(&mut self, error: Error) -> Result<(), Error> {
-        let (worker, options) = (self.worker().clone(), &self.ownership.registration.options);
-        if error.reason() == Some(Reason::AlreadyExists) {
-            let limit = options.ttl * PREVIOUS_RUN_TTLS;
-            let waited = self.name_taken_since.get_or_insert_with(Instant::now).elapsed();
-            // A stop does not outwait its own successor.
-            if waited >= limit || self.lifecycle.is_stopping() {
-                return Err(error);
-            } else if self.log.is_due() {
-                log::warn!(%worker, %error, gives_up_in = ?limit - waited, "the name or a unit is taken, by a crashed run or by another process; waiting for its session to expire");
-            }
-            return Ok(());
-        }
-        // An outage has also extended the previous run's session.
-        self.name_taken_since = None;
-        if error.reason() != Some(Reason::SessionExpired) {
-            return Err(error);
-        }
-        log::warn!(%worker, %error, "the session ended before it was registered; opening another");
-        Ok(())
     }
 }
 

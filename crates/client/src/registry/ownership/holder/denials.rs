@@ -1,8 +1,7 @@
-//! Recognizes authentication and authorization errors, and tracks whether they persist.
+//! Tracks whether authentication and authorization errors persist.
 
 use std::time::Duration;
 
-pub(crate) use quorate_client::internal::is_denial;
 use tokio::time::Instant;
 
 /// Denials that are further apart are unrelated.
@@ -10,18 +9,19 @@ const GAP_MAX: Duration = Duration::from_secs(3);
 
 /// The latest run of consecutive denials. A single one proves little: a token file or a ticket may be about to be replaced.
 #[derive(Debug, Default)]
-pub(crate) struct Denials(Option<(Instant, Instant)>);
+pub struct Denials(Option<(Instant, Instant)>);
 
 impl Denials {
     /// Records a denial. Returns whether it is the first of a run.
-    pub(crate) fn record(&mut self) -> bool {
+    pub fn record(&mut self) -> bool {
         let (now, ongoing) = (Instant::now(), self.ongoing());
         self.0 = Some((ongoing.map_or(now, |(first, _)| first), now));
         ongoing.is_none()
     }
 
     /// Returns whether denials have continued for `period` and are still ongoing.
-    pub(crate) fn have_lasted(&self, period: Duration) -> bool {
+    #[must_use]
+    pub fn have_lasted(&self, period: Duration) -> bool {
         self.ongoing().is_some_and(|(first, last)| last - first >= period)
     }
 
