@@ -2,9 +2,9 @@
 
 use std::{
     ffi::{OsStr, OsString},
-    io,
-    os::fd::BorrowedFd,
-    path::{Path, PathBuf},
+    io::{self, PipeReader},
+    os::fd::{AsFd as _, BorrowedFd},
+    path::PathBuf,
     process::Stdio,
     time::Duration,
 };
@@ -14,12 +14,15 @@ use quorate_platform::{
     supervision::{clock_variable, own_program},
 };
 use rustix::process::{Pid, Signal, kill_process, kill_process_group, test_kill_process_group};
-use tokio::process::{Child, ChildStdout, Command};
+use tokio::{
+    net::unix::pipe,
+    process::{Child, Command},
+};
 
 use super::{
     channel::Channel,
     job::Daemons,
-    message::{News, Request},
+    message::{Aborted, Ended, News, Request},
     process::Arguments,
     tree::{descendants, marked},
 };
@@ -27,13 +30,12 @@ use super::{
 /// The specification of a supervised command and its deadline.
 #[derive(Debug)]
 pub struct Guarded<'a> {
-    /// The guard's program, whose `main` must begin with [`serve_if_guard`](super::serve_if_guard).
-    /// `None` means this program.
-    pub binary: Option<&'a Path>,
     /// The program and its arguments.
     pub command: &'a [OsString],
     /// Environment variables to add to those of this process.
     pub environment: &'a [(&'a str, String)],
+    /// Environment variables of this process that neither the guard nor the command inherits.
+    pub hidden_variables: &'a [String],
     /// The directories of the control groups to join. The command does not start if joining fails.
     pub groups: &'a [PathBuf],
     /// The initial deadline, on the boot clock. It can be extended.
@@ -42,10 +44,17 @@ pub struct Guarded<'a> {
     pub grace: Duration,
     /// What happens to its daemons if it ends normally.
     pub daemons: Daemons,
-    /// The command's standard input.
-    pub stdin: BorrowedFd<'a>,
-    /// The command's standard output.
-    pub stdout: Stdio,
+}
+
+/// The owner's ends of a command's standard input and output.
+#[derive(Debug)]
+pub struct Pipes {
+    /// The command's input.
+    pub stdin: pipe::Sender,
+    /// The reading end of the input, which shows what the command has left unread. Writes fail only after it is dropped.
+    pub unread: PipeReader,
+    /// The command's output. Read it with a [`LineReader`](crate::LineReader).
+    pub stdout: PipeReader,
 }
 
 /// The timing for a command whose owner holds a lease (session).
@@ -82,37 +91,35 @@ pub struct Guard {
 }
 
 impl Guard {
-    /// Starts a guard, which starts the command. Standard error is inherited from this process.
+    /// Starts a guard, which starts the command. The command inherits this process's standard streams.
     ///
     /// # Errors
     /// Fails if the guard cannot be started. A failure to start the command is reported by
     /// [`Guard::news`].
     pub fn start(guarded: Guarded<'_>) -> io::Result<Self> {
-        Self::start_without(guarded, &[])
+        Self::spawn(guarded, io::stdin().as_fd(), Stdio::inherit())
     }
 
-    /// Like [`Guard::start`], but neither the guard nor the command inherits these environment variables.
+    /// Like [`Guard::start`], but with pipes to the command's input and output.
     ///
     /// # Errors
     /// Fails like [`Guard::start`].
-    pub fn start_without(guarded: Guarded<'_>, variables: &[String]) -> io::Result<Self> {
+    pub fn start_piped(guarded: Guarded<'_>) -> io::Result<(Self, Pipes)> {
+        let (unread, input) = io::pipe()?;
+        let (stdout, output) = io::pipe()?;
+        let stdin = pipe::Sender::from_owned_fd(input.into())?;
+        let guard = Self::spawn(guarded, unread.as_fd(), output.into())?;
+        Ok((guard, Pipes { stdin, unread, stdout }))
+    }
+
+    fn spawn(guarded: Guarded<'_>, stdin: BorrowedFd<'_>, stdout: Stdio) -> io::Result<Self> {
         let (channel, theirs) = Channel::pair()?;
-        channel.send_file(guarded.stdin)?;
-        let Guarded {
-            binary,
-            command,
-            environment,
-            groups,
-            until,
-            grace,
-            daemons,
-            stdin: _,
-            stdout,
-        } = guarded;
+        channel.send_file(stdin)?;
+        let Guarded { command, environment, hidden_variables, groups, until, grace, daemons } =
+            guarded;
         let mark = format!("_QUORATE_JOB_{}_{}", std::process::id(), lease_time().as_nanos());
-        let program = binary.map_or_else(own_program, |binary| Ok(binary.to_owned()))?;
-        let mut guard = Command::new(program);
-        for name in variables {
+        let mut guard = Command::new(own_program()?);
+        for name in hidden_variables {
             guard.env_remove(name);
         }
         let process = guard
@@ -183,9 +190,16 @@ impl Guard {
         self.pending_event.take().flatten()
     }
 
-    /// Takes the command's standard output, if it was piped. Later calls return `None`.
-    pub fn stdout(&mut self) -> Option<ChildStdout> {
-        self.process.stdout.take()
+    /// Waits until the command and its descendants are gone. Cancel safe.
+    ///
+    /// # Errors
+    /// Fails if the command did not run to its own end.
+    pub async fn wait(&mut self) -> Result<Ended, Aborted> {
+        loop {
+            if let Some(outcome) = News::outcome(self.news().await) {
+                return outcome;
+            }
+        }
     }
 
     /// Returns the command's process group, between the guard's `Started` and `Ended` events.
@@ -225,10 +239,7 @@ pub fn supervisor_of(guard: &Guard) -> Option<Pid> {
 
 #[cfg(test)]
 mod tests {
-    use super::{
-        super::message::{Ended, How},
-        *,
-    };
+    use super::{super::message::How, *};
     use crate::testing::cancelling;
 
     #[tokio::test]

@@ -9,8 +9,7 @@
 //! The owner holds the lease and sets the command's deadline, on the boot clock. The guard is a
 //! supervisor process, a second instance of this binary, that enforces the deadline even if the
 //! owner is killed, stopped, starved of CPU, or suspended with the machine. So `main` must begin
-//! with [`serve_if_guard`]; a program that does not do so gives the path of one that does, such as
-//! `quorate` ([`Guarded::binary`]).
+//! with [`serve_if_guard`].
 //!
 //! Invariants: as long as the guard runs, no descendant of the command runs after the owner's last
 //! deadline. None is left when the guard reports that the command has ended, unless the owner
@@ -24,6 +23,7 @@ mod channel;
 mod deadline;
 mod handle;
 mod job;
+mod lines;
 mod message;
 mod process;
 #[cfg(test)]
@@ -31,9 +31,10 @@ mod testing;
 mod tree;
 
 pub use self::{
-    handle::{Guard, Guarded, Pace, supervisor_of, survivors_of},
+    handle::{Guard, Guarded, Pace, Pipes, supervisor_of, survivors_of},
     job::Daemons,
-    message::{Ended, How, News},
+    lines::{Line, LineReader},
+    message::{Aborted, Ended, How, News},
     process::serve_if_guard,
     tree::{Descendant, descendants, stop_signals},
 };

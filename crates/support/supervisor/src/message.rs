@@ -30,6 +30,17 @@ pub enum News {
     Ended(Ended),
 }
 
+/// Why a command did not run to its own end.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Aborted {
+    /// It could not be started, for this reason.
+    CannotStart(String),
+    /// Its deadline has stopped it, or had passed before its start.
+    Expired,
+    /// Its guard was killed, so it was killed too.
+    GuardKilled,
+}
+
 /// How a command ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ended {
@@ -102,6 +113,18 @@ impl fmt::Display for News {
 }
 
 impl News {
+    /// Returns the command's outcome, unless it still runs. `news` is `None` if the guard was killed.
+    #[must_use]
+    pub fn outcome(news: Option<Self>) -> Option<Result<Ended, Aborted>> {
+        match news {
+            Some(Self::Started(_) | Self::Stopped(_)) => None,
+            Some(Self::Ended(ended)) if !ended.ran_out => Some(Ok(ended)),
+            Some(Self::Ended(_) | Self::Late) => Some(Err(Aborted::Expired)),
+            Some(Self::Failed(why)) => Some(Err(Aborted::CannotStart(why))),
+            None => Some(Err(Aborted::GuardKilled)),
+        }
+    }
+
     /// Parses an event. Returns `None` if `text` is malformed.
     pub(super) fn parse(text: &str) -> Option<Self> {
         let (word, rest) = text.split_once(' ').unwrap_or((text, ""));

@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use futures::{FutureExt as _, future::BoxFuture};
+use quorate_supervisor::{How, Line};
 use serde::Deserialize;
 use tokio::io::AsyncWriteExt as _;
 
@@ -12,11 +13,9 @@ use super::{
     CommandSpec, OUTPUTS_MAX,
     guarded::{Event, GuardedCommand, describe_exit},
     output_bytes_max,
-    reader::Line,
 };
 use crate::{
     directory::PORT,
-    guard::How,
     message::Message,
     process::{AnyProcess, Failure, Output, ProcessContext},
 };

@@ -1,17 +1,11 @@
 //! A supervised command that runs only while the worker holds the lease on its partition.
 
-use std::{
-    ffi::OsString,
-    io::{self, PipeReader, PipeWriter},
-    os::fd::AsFd as _,
-    pin::pin,
-    process::Stdio,
-    time::Duration,
-};
+use std::{ffi::OsString, io::PipeReader, pin::pin, time::Duration};
 
 use futures::FutureExt as _;
 use quorate_client::sessions::session::{BootClock, Clock as _};
 use quorate_core::internal::lease::command_variables;
+use quorate_supervisor::{Aborted, Daemons, Guard, Guarded, How, Line, LineReader, Pace, Pipes};
 use rustix::{io::ioctl_fionread, process::Signal};
 use serde_json::Value;
 use tokio::{
@@ -22,15 +16,8 @@ use tokio::{
 };
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::{
-    CommandSpec,
-    pipe::OutputPipe,
-    reader::{Line, LineReader},
-};
-use crate::{
-    guard::{Guard, Guarded, How, News, Pace},
-    process::{Failure, ProcessContext},
-};
+use super::{CommandSpec, pipe::OutputPipe};
+use crate::process::{Failure, ProcessContext};
 
 /// Grace period between SIGTERM and SIGKILL. Shortened if the worker's session TTL is short.
 pub(crate) const STOP_GRACE: Duration = Duration::from_secs(2);
@@ -71,7 +58,6 @@ impl GuardedCommand {
         context: &ProcessContext,
         line_bytes_max: usize,
     ) -> Result<Self, Failure> {
-        let (reader, writer): (_, PipeWriter) = io::pipe()?;
         let command: Vec<OsString> = spec.command.iter().map(OsString::from).collect();
         let partition = context.partition.borrow().clone();
         let mut environment = vec![
@@ -92,22 +78,18 @@ impl GuardedCommand {
         let groups = groups.map_err(|error| {
             Failure::retry(format!("its control group cannot be made: {error}"))
         })?;
-        let guarded = Guarded {
-            binary: None,
+        let (guard, Pipes { stdin, unread, stdout }) = Guard::start_piped(Guarded {
             command: &command,
             environment: &environment,
+            hidden_variables: &context.secret_variables,
             groups: &groups.unwrap_or_default(),
             until: until(context),
             grace: Pace::of(context.session_ttl).grace.min(STOP_GRACE),
-            daemons: crate::guard::Daemons::Stop,
-            stdin: reader.as_fd(),
-            stdout: Stdio::piped(),
-        };
-        let mut guard = Guard::start_without(guarded, &context.secret_variables)?;
-        let stdout = guard.stdout().ok_or_else(|| Failure::retry("its output cannot be read"))?;
-        let stdout = stdout.into_owned_fd()?;
+            daemons: Daemons::Stop,
+        })?;
         // A command that prints while it stops must not die of a broken pipe.
-        let (kept_open, stdout) = (stdout.try_clone()?, OutputPipe::new(stdout)?);
+        let kept_open = stdout.try_clone()?;
+        let stdout = OutputPipe::new(stdout.into())?;
         let stop = CancellationToken::new();
         let (exit_sender, ending) = oneshot::channel();
         let program = spec.command.first().cloned().unwrap_or_default();
@@ -115,9 +97,9 @@ impl GuardedCommand {
         let supervised = supervise(guard, program, context.clone(), stop.clone(), exit_sender);
         context.tasks.spawn(supervised.map(move |()| drop(kept_open)));
         Ok(Self {
-            stdin: Some(pipe::Sender::from_owned_fd(writer.into())?),
+            stdin: Some(stdin),
             stdout: LineReader::new(stdout.take(u64::MAX), line_bytes_max),
-            unread: Some(reader),
+            unread: Some(unread),
             written: 0,
             ending,
             exit: None,
@@ -219,27 +201,29 @@ async fn supervise(
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut term = pin!(stop.cancelled().fuse());
     let mut kill = pin!(stop.cancelled().then(|()| grace(context.kill_at.clone())).fuse());
-    let ended = loop {
+    let outcome = loop {
         tokio::select! {
-            news = guard.news() => match news {
-                Some(News::Ended(ended)) if !ended.ran_out => break Ok(ended.how),
-                Some(News::Failed(why)) => break Err(Failure::cannot_start(format!("cannot start {program}: {why}"))),
-                Some(News::Late | News::Ended(_)) => break Err(Failure::retry("the worker may not act any more")),
-                None => break Err(Failure::retry("its guard was killed")),
-                Some(News::Started(_) | News::Stopped(_)) => {}
-            },
+            outcome = guard.wait() => break outcome,
             _ = ticks.tick() => guard.extend(until(&context)),
             () = &mut term => guard.signal(Signal::TERM),
             () = &mut kill => guard.signal(Signal::KILL),
         }
     };
+
+    let exit = outcome.map(|ended| ended.how).map_err(|aborted| match aborted {
+        Aborted::CannotStart(why) => {
+            Failure::cannot_start(format!("cannot start {program}: {why}"))
+        }
+        Aborted::Expired => Failure::retry("the worker may not act any more"),
+        Aborted::GuardKilled => Failure::retry("its guard was killed"),
+    });
     // The receiver may have been dropped.
-    let _ = exit_sender.send(ended);
+    let _ = exit_sender.send(exit);
 }
 
 #[cfg(test)]
 mod tests {
-    use std::io::Write as _;
+    use std::io::{self, Write as _};
 
     use super::*;
     use crate::testing::cancelling;

@@ -8,6 +8,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::{FutureExt as _, future::BoxFuture};
+use quorate_supervisor::{How, Line};
 use tokio::{
     io::AsyncWriteExt as _,
     net::unix::pipe::Sender,
@@ -19,13 +20,12 @@ use super::{
     CommandSpec,
     guarded::{Event, GuardedCommand, describe_exit},
     json, output_bytes_max,
-    reader::{Line, excerpt},
+    reader::excerpt,
     reply::{Classified, Done, classify},
     requests::{Request, Requests},
 };
 use crate::{
     flow::ProcessName,
-    guard::How,
     message::Message,
     problems::ProblemKind,
     process::{AnyProcess, Failure, Output, ProcessContext},

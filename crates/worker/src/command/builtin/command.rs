@@ -5,15 +5,15 @@
 
 use bytes::Bytes;
 use futures::{FutureExt as _, future::BoxFuture};
+use quorate_supervisor::{How, Line};
 
 use super::super::{
     CommandSpec,
     guarded::{Event, GuardedCommand, describe_exit},
-    reader::Line,
 };
 use crate::{
+    failed::EXCERPT_BYTES,
     flow::ProcessName,
-    guard::How,
     process::{Failure, ProcessContext},
     source::{AnySource, Item, Record},
 };
@@ -43,7 +43,8 @@ impl CommandSource {
             match self.running.next().await.map_err(Failure::refuse)? {
                 Event::Line(Line::Complete(line)) => return Ok(Some(Record::new(line).into())),
                 Event::Line(Line::Unterminated(line)) => self.unterminated = Some(line),
-                Event::Line(Line::TooLong(start)) => {
+                Event::Line(Line::TooLong(line)) => {
+                    let start = line[..line.len().min(EXCERPT_BYTES)].to_vec();
                     let max = self.context.message_bytes_max;
                     let why = format!("the line is longer than message_bytes_max ({max} bytes)");
                     return Ok(Some(rejected(start, why)));

@@ -16,14 +16,7 @@
 mod signals;
 mod terminal;
 
-use std::{
-    ffi::OsString,
-    io,
-    os::fd::AsFd as _,
-    pin::pin,
-    process::{ExitCode, Stdio},
-    time::Duration,
-};
+use std::{ffi::OsString, io, pin::pin, process::ExitCode, time::Duration};
 
 use anyhow::{Context as _, Result};
 use quorate_client::{
@@ -33,7 +26,8 @@ use quorate_client::{
 };
 use quorate_core::PoolPolicy;
 use quorate_supervisor::{
-    Daemons, Ended, Guard, Guarded, How, News, Pace, descendants, supervisor_of, survivors_of,
+    Aborted, Daemons, Ended, Guard, Guarded, How, News, Pace, descendants, supervisor_of,
+    survivors_of,
 };
 use rustix::process::{Pid, Signal, test_kill_process};
 use tokio::{
@@ -119,7 +113,8 @@ impl Leased<'_> {
                         Some(_) => {}
                     }
                     course.note_pause(pace.grace);
-                    if let Some(ended) = self.handle_event(news, &course)? {
+                    if let Some(outcome) = News::outcome(news) {
+                        let ended = self.explain(outcome, &course)?;
                         self.report_daemons(&guard, ended);
                         return match course.revoked {
                             Some(notice) => Err(self.revoked(notice, ended.how).into()),
@@ -203,15 +198,13 @@ impl Leased<'_> {
 
     fn start(&self) -> io::Result<Guard> {
         Guard::start(Guarded {
-            binary: None,
             command: self.command,
             environment: self.environment,
+            hidden_variables: &[],
             groups: &[],
             until: valid_until(self.session),
             grace: Pace::of(self.session.ttl()).grace,
             daemons: if self.keeps_daemons { Daemons::Keep } else { Daemons::Stop },
-            stdin: io::stdin().as_fd(),
-            stdout: Stdio::inherit(),
         })
     }
 
@@ -227,27 +220,19 @@ impl Leased<'_> {
         });
     }
 
-    /// Interprets an event from the supervisor. Returns the command's result, or `None` while it
-    /// runs.
-    fn handle_event(&self, news: Option<News>, course: &Course) -> Result<Option<Ended>> {
-        let failure = match (news, course.loss) {
-            (Some(News::Started(_) | News::Stopped(_)), _) => return Ok(None),
-            (Some(News::Failed(why)), _) => {
-                let program = self.command.first().map(|program| program.to_string_lossy());
-                Failure::usage(format!("cannot run {}: {why}", program.unwrap_or_default()))
+    /// Fails unless the command has run to its own end, while it still held its lock or grant.
+    fn explain(&self, outcome: Result<Ended, Aborted>, course: &Course) -> Result<Ended, Failure> {
+        match (outcome, course.loss) {
+            (Err(Aborted::CannotStart(why)), _) => Err(cannot_run(self.command, &why)),
+            (_, Some(gone)) => Err(self.lost(gone, course)),
+            (Ok(ended), None) => Ok(ended),
+            (Err(Aborted::Expired), None) => {
+                Err(self.lost(LockLoss::Session(SessionLoss::Unheard), course))
             }
-            (_, Some(gone)) => self.lost(gone, course),
-            (Some(News::Ended(ended)), None) if !ended.ran_out => return Ok(Some(ended)),
-            // The lease ran out.
-            (Some(News::Ended(_) | News::Late), None) => {
-                self.lost(LockLoss::Session(SessionLoss::Unheard), course)
-            }
-            (None, None) => {
-                let message = "the supervisor process was killed, so the command was killed, too";
-                Failure::rejected(message)
-            }
-        };
-        Err(failure.into())
+            (Err(Aborted::GuardKilled), None) => Err(Failure::rejected(
+                "the supervisor process was killed, so the command was killed, too",
+            )),
+        }
     }
 
     fn lost(&self, gone: LockLoss, course: &Course) -> Failure {
@@ -296,6 +281,12 @@ impl Course {
             self.pause = Some((now, length));
         }
     }
+}
+
+/// Returns the failure of a command that the supervisor process could not start.
+pub(super) fn cannot_run(command: &[OsString], why: &str) -> Failure {
+    let program = command.first().map(|program| program.to_string_lossy());
+    Failure::usage(format!("cannot run {}: {why}", program.unwrap_or_default()))
 }
 
 /// Returns the lease deadline on the boot clock. The clock is read first, so a stall between the

@@ -2,23 +2,19 @@
 //!
 //! Invariant: nothing here blocks on the program, whether it stops reading or floods its output.
 
-use std::{collections::VecDeque, ffi::OsString, io, os::fd::AsFd as _, time::Duration};
+use std::{collections::VecDeque, ffi::OsString, time::Duration};
 
-use anyhow::{Context as _, Result, anyhow, bail};
+use anyhow::{Context as _, Result, bail};
 use quorate_client::{
     internal::when_some,
     sessions::session::{BootClock, Clock as _},
 };
-use quorate_supervisor::{Daemons, Guard, Guarded, How, News};
+use quorate_supervisor::{Aborted, Daemons, Guard, Guarded, How, Line, LineReader, News, Pipes};
 use rustix::process::Signal;
-use tokio::{
-    io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader},
-    net::unix::pipe,
-    time::timeout,
-};
+use tokio::{io::AsyncWriteExt as _, net::unix::pipe, time::timeout};
 
 use super::protocol::{Event, LINE_BYTES_MAX};
-use crate::failure::Failure;
+use crate::commands::leased::cannot_run;
 
 /// The most input that the program may leave unread. A map and a `gained` for each partition of the largest set fit in it.
 const UNREAD_BYTES_MAX: usize = 256 << 20;
@@ -43,42 +39,35 @@ pub(super) struct Program {
     has_ended: bool,
     input: Option<pipe::Sender>,
     unsent: VecDeque<u8>,
-    output: Option<BufReader<pipe::Receiver>>,
-    partial_line: Vec<u8>,
+    output: Option<LineReader<pipe::Receiver>>,
 }
 
 impl Program {
     pub(super) async fn start(command: &[OsString], until: Duration) -> Result<Self> {
-        let ((stdin, input), (output, stdout)) = (io::pipe()?, io::pipe()?);
-        let mut guard = Guard::start(Guarded {
-            binary: None,
+        let (mut guard, Pipes { stdin, stdout, .. }) = Guard::start_piped(Guarded {
             command,
             environment: &[],
+            hidden_variables: &[],
             groups: &[],
             until,
             // The program's warning is `lost`, which it can survive, instead of SIGTERM.
             grace: Duration::ZERO,
             daemons: Daemons::Stop,
-            stdin: stdin.as_fd(),
-            stdout: stdout.into(),
         })
         .context("cannot start the supervisor process for the program")?;
         match guard.news().await {
             Some(News::Started(_)) => {}
-            Some(News::Failed(why)) => {
-                let name = command.first().map(|it| it.to_string_lossy()).unwrap_or_default();
-                bail!(Failure::usage(format!("cannot run {name}: {why}")));
-            }
+            Some(News::Failed(why)) => bail!(cannot_run(command, &why)),
             _ => bail!("the supervisor process did not start the program within the TTL"),
         }
+        let stdout = pipe::Receiver::from_owned_fd(stdout.into())?;
         Ok(Self {
             guard,
             until,
             has_ended: false,
-            input: Some(pipe::Sender::from_owned_fd(input.into())?),
+            input: Some(stdin),
             unsent: VecDeque::new(),
-            output: Some(BufReader::new(pipe::Receiver::from_owned_fd(output.into())?)),
-            partial_line: Vec::new(),
+            output: Some(LineReader::new(stdout, LINE_BYTES_MAX)),
         })
     }
 
@@ -112,36 +101,33 @@ impl Program {
         }
         let unsent = self.unsent.as_slices().0;
         let write = self.input.as_mut().filter(|_| !unsent.is_empty()).map(|it| it.write(unsent));
-        let read = self.output.as_mut().map(|it| read_line(it, &mut self.partial_line));
+        let read = self.output.as_mut().map(LineReader::next);
         tokio::select! {
-            news = self.guard.news() => return self.interpret(news),
+            outcome = self.guard.wait() => {
+                self.has_ended = true;
+                return match outcome {
+                    Ok(ended) => Ok(Activity::Exited(ended.how)),
+                    Err(Aborted::Expired) => bail!(
+                        "the program was killed at the end of its lease: it did not reply to `lost` in \
+                         time, or the sidecar was suspended"
+                    ),
+                    // It has started, so only its guard can have failed.
+                    Err(Aborted::GuardKilled | Aborted::CannotStart(_)) => {
+                        bail!("the supervisor process was killed, so the program was killed, too")
+                    }
+                };
+            }
             written = when_some(write) => match written {
                 Ok(bytes) => drop(self.unsent.drain(..bytes)),
                 // A closed pipe is followed by the program's exit, or by a missed reply.
                 Err(_) => self.input = None,
             },
             line = when_some(read) => match line.context("cannot read the program's output")? {
-                Some(line) => return Ok(Activity::Line(line)),
-                None => self.output = None,
+                Some(Line::Complete(line) | Line::TooLong(line)) => return Ok(Activity::Line(line)),
+                Some(Line::Unterminated(_)) | None => self.output = None,
             },
         }
         Ok(Activity::Other)
-    }
-
-    fn interpret(&mut self, news: Option<News>) -> Result<Activity> {
-        let end = match news {
-            Some(News::Ended(ended)) if ended.ran_out => Err(anyhow!(
-                "the program was killed at the end of its lease: it did not reply to `lost` in \
-                 time, or the sidecar was suspended"
-            )),
-            Some(News::Ended(ended)) => Ok(Activity::Exited(ended.how)),
-            Some(_) => return Ok(Activity::Other),
-            None => {
-                Err(anyhow!("the supervisor process was killed, so the program was killed, too"))
-            }
-        };
-        self.has_ended = true;
-        end
     }
 
     /// Asks a program that owns nothing to exit, and kills it after `limit`.
@@ -177,51 +163,5 @@ impl Program {
             }
         };
         timeout(limit, ended).await.is_ok()
-    }
-}
-
-/// Reads a line in bounded memory. Returns `None` at the end of the output. Cancel safe.
-async fn read_line(
-    output: &mut BufReader<pipe::Receiver>,
-    line: &mut Vec<u8>,
-) -> io::Result<Option<Vec<u8>>> {
-    loop {
-        let bytes = output.fill_buf().await?;
-        if bytes.is_empty() {
-            return Ok(None);
-        }
-        let end = bytes.iter().position(|byte| *byte == b'\n');
-        let length = end.unwrap_or(bytes.len());
-        line.extend_from_slice(&bytes[..length]);
-        line.truncate(LINE_BYTES_MAX + 1);
-        output.consume(length + usize::from(end.is_some()));
-        if end.is_some() {
-            return Ok(Some(std::mem::take(line)));
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use futures::FutureExt as _;
-    use quorate_testkit::internal::cancelling;
-
-    use super::*;
-
-    #[tokio::test]
-    async fn a_line_survives_cancellation_after_every_byte() {
-        let (mut writer, reader) = pipe::pipe().unwrap();
-        let mut output = BufReader::new(reader);
-        let mut partial = Vec::new();
-        for byte in b"line" {
-            writer.write_u8(*byte).await.unwrap();
-            output.fill_buf().await.unwrap();
-            assert!(read_line(&mut output, &mut partial).now_or_never().is_none());
-        }
-
-        writer.write_u8(b'\n').await.unwrap();
-        let line =
-            cancelling("the line", async || read_line(&mut output, &mut partial).await).await;
-        assert_eq!(line.unwrap().unwrap(), b"line");
     }
 }
