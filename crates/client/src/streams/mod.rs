@@ -6,3 +6,9 @@ pub(crate) mod mirror;
 pub(crate) mod silence;
 pub mod views;
 pub mod watch;
+
+#[doc(hidden)]
+pub use self::{
+    live_mirror::{Changed, LiveMirror},
+    live_watch::LiveWatch,
+};

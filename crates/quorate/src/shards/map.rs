@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use quorate_client::{
     Client, Error,
-    internal::{Changed, LiveMirror, view_filter, when_some},
+    internal::{view_filter, when_some},
+    streams::{Changed, LiveMirror},
 };
 use quorate_core::{
     Filter, Key, Kind, Name, Record, RecordValue as _, Worker, WorkerState,

@@ -7,7 +7,8 @@ use std::{sync::Arc, time::Duration};
 
 use quorate_client::{
     OwnedPartition, Reason, SessionOptions,
-    internal::{Holder, HolderOptions, OnRejection, RunLock},
+    internal::{Holder, HolderOptions, RunLock},
+    registry::ownership::OnRejection,
 };
 use quorate_core::{Name, ShardSetOptions};
 use tokio::{

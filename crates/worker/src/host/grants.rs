@@ -10,7 +10,8 @@ use std::{
 
 use quorate_client::{
     Client, OwnedPartition, WatchEvent,
-    internal::{GrantView, LiveWatch, any_status, confirmed_level, report_use, when_some},
+    internal::{GrantView, any_status, confirmed_level, report_use, when_some},
+    streams::LiveWatch,
 };
 use quorate_core::{
     Name, Revision, SessionId,

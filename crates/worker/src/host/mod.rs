@@ -36,7 +36,8 @@ use std::{
 use futures::future::BoxFuture;
 use quorate_client::{
     Client, Error, SessionOptions, WorkerProfile,
-    internal::{Holder, HolderOptions, OnRejection, RunLock},
+    internal::{Holder, HolderOptions, RunLock},
+    registry::ownership::OnRejection,
 };
 use quorate_core::{
     Name, PartitionId, Resources,

@@ -5,7 +5,8 @@ use std::{sync::Arc, time::Duration};
 use parking_lot::Mutex;
 use quorate_client::{
     Client, Error, Ownership, OwnershipEvent, Reason, SessionLoss, SessionOptions, WorkerProfile,
-    internal::{Holder, HolderOptions, OnRejection},
+    internal::{Holder, HolderOptions},
+    registry::ownership::OnRejection,
     sessions::session::Clock,
 };
 use quorate_core::{Epoch, Name, PartitionId, RestoreEpoch, Revision};
