@@ -13,14 +13,14 @@ use std::{
 };
 
 use futures::future::join_all;
-use quorate_client::{Client, WorkerProfile};
+use quorate_client::{Client, WorkerProfile, registry::ownership::is_transient};
 use quorate_core::{Name, registry::component::COMPONENT_LABEL};
 use tokio::{
     net::{TcpStream, lookup_host},
     time::timeout,
 };
 
-use super::{WorkerError, may_register_later};
+use super::WorkerError;
 use crate::link::SECURED;
 
 /// The timeout of a name lookup, and of a connection to this machine.
@@ -83,7 +83,7 @@ impl Joining<'_> {
     async fn peers(&self, client: &Client) -> Result<Vec<(Name, String)>, WorkerError> {
         let workers = match client.list_workers().without_loads().await {
             Ok(workers) => workers.value,
-            Err(error) if may_register_later(&error) => return Err(error.into()),
+            Err(error) if is_transient(&error) => return Err(error.into()),
             Err(_) => Vec::new(),
         };
         let is_shared = |label: &String| {
@@ -108,7 +108,7 @@ async fn coordinators(client: &Client) -> Result<Vec<String>, WorkerError> {
     let mut addresses = client.config().endpoints.clone();
     match client.members().await {
         Ok(found) => addresses.extend(found.value.members.into_iter().map(|it| it.client_address)),
-        Err(error) if may_register_later(&error) => return Err(error.into()),
+        Err(error) if is_transient(&error) => return Err(error.into()),
         Err(_) => {}
     }
     Ok(addresses)
