@@ -18,9 +18,9 @@ use tokio::{
 
 use super::{
     CommandSpec,
+    excerpt::excerpt,
     guarded::{Event, GuardedCommand, describe_exit},
     json, output_bytes_max,
-    reader::excerpt,
     reply::{Classified, Done, classify},
     requests::{Request, Requests},
 };

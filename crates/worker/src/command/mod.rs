@@ -5,12 +5,12 @@
 
 mod batch;
 mod builtin;
+mod excerpt;
 mod guarded;
 mod json;
 mod lines;
 mod paths;
 mod pipe;
-mod reader;
 mod reply;
 mod requests;
 mod secrets;

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use serde::{Deserialize, de::Error as _};
 use serde_json::value::RawValue;
 
-use super::{OUTPUTS_MAX, json, reader::excerpt, timer_field::TimerField};
+use super::{OUTPUTS_MAX, excerpt::excerpt, json, timer_field::TimerField};
 use crate::{
     directory::PORT,
     message::MessageId,

@@ -9,7 +9,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use serde::de::Error as _;
 use serde_json::{Error, Map, Value, value::RawValue};
 
-use super::reader::excerpt;
+use super::excerpt::excerpt;
 use crate::process::{Failure, Output};
 
 const ACTIONS: [&str; 3] = ["after_ms", "at_ms", "cancel"];
