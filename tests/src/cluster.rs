@@ -5,6 +5,9 @@
 //! Each test process has a loopback address of its own (from its process id), and each cluster in it
 //! has ports of its own: clusters of tests that run at the same time cannot meet, and a port is free
 //! again for the same member after a kill.
+//!
+//! `quorate dev` does not fit here: these tests choose the number of members, their settings and their
+//! release, and stop, wipe and move them one by one.
 
 use std::{
     env,

@@ -1,6 +1,9 @@
 """Clusters of three on this machine: of etcd, of NATS, and of Quorate. Each listens on loopback and keeps its data in a folder.
 
 With `Cluster.secured`, all connections of both have TLS, and both sides of each show a certificate.
+
+`quorate dev` and `quorate.testing` do not fit here: all three systems must get the same ports, certificates and faults, and
+`quorate.testing` puts proxies between the members.
 """
 
 import contextlib
