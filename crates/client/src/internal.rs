@@ -44,7 +44,11 @@ pub use crate::{
         ownership::{
             detached::DetachedHolder,
             event::{Following, following, incoming_counts},
-            holder::{Holder, HolderOptions},
+            holder::{
+                Holder, HolderOptions,
+                denials::Denials,
+                recovery::{OnRejection, is_transient},
+            },
             lifecycle::{Directive, Lifecycle, Notice, Step},
             outbox::Loads,
             partition::{
@@ -66,6 +70,8 @@ pub use crate::{
         },
     },
     streams::{
+        live_mirror::{Changed, LiveMirror},
+        live_watch::LiveWatch,
         mirror::{Mirror, Records, Update},
         views::watch::{load_snapshot, view_filter, watch_from_snapshot},
         watch::{filter_problem, watch_partitions_of},

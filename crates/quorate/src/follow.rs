@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use quorate_client::{IntoKey as _, streams::LiveMirror};
+use quorate_client::{IntoKey as _, internal::LiveMirror};
 use quorate_core::{Filter, Kind, Record};
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;

@@ -11,7 +11,7 @@
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
-use quorate_client::{Client, Error, Session, SessionOptions, streams::LiveMirror};
+use quorate_client::{Client, Error, Session, SessionOptions, internal::LiveMirror};
 use quorate_core::{Filter, Key, Kind};
 use tokio::{
     sync::watch,

@@ -15,10 +15,10 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use quorate_client::internal::{LiveMirror, view_filter};
 pub use quorate_client::streams::views::{
     Endpoint, Grant, ListGrants, ListPaths, ListRoutes, Path, PathId, Route, RouteState,
 };
-use quorate_client::{internal::view_filter, streams::LiveMirror};
 use quorate_core::{Key, Name, RecordValue, Revision, internal::view::shard_of_key};
 use tokio::sync::watch;
 

@@ -6,9 +6,3 @@ pub(crate) mod mirror;
 pub(crate) mod silence;
 pub mod views;
 pub mod watch;
-
-#[doc(hidden)]
-pub use self::{
-    live_mirror::{Changed, LiveMirror},
-    live_watch::LiveWatch,
-};

@@ -6,8 +6,7 @@ use std::sync::Arc;
 
 use quorate_client::{
     Client, Error,
-    internal::{view_filter, when_some},
-    streams::{Changed, LiveMirror},
+    internal::{Changed, LiveMirror, view_filter, when_some},
 };
 use quorate_core::{
     Filter, Key, Kind, Name, Record, RecordValue as _, Worker, WorkerState,

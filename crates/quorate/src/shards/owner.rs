@@ -7,8 +7,7 @@ use std::{sync::Arc, time::Duration};
 
 use quorate_client::{
     OwnedPartition, Reason, SessionOptions,
-    internal::{Holder, HolderOptions, RunLock},
-    registry::ownership::OnRejection,
+    internal::{Holder, HolderOptions, OnRejection, RunLock},
 };
 use quorate_core::{Name, ShardSetOptions};
 use tokio::{

@@ -8,7 +8,7 @@ use std::{
     sync::Arc,
 };
 
-use quorate_client::streams::LiveMirror;
+use quorate_client::internal::LiveMirror;
 use quorate_core::Key;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;

@@ -1,7 +1,7 @@
 //! The watches that feed the directory.
 
 use quorate_client::{
-    Client, Error, WatchEvent, dataflow::definition::options_key, streams::LiveWatch,
+    Client, Error, WatchEvent, dataflow::definition::options_key, internal::LiveWatch,
 };
 use quorate_core::{Filter, Key, Kind, Name, Revision};
 use tokio::sync::mpsc;

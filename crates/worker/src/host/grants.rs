@@ -10,8 +10,7 @@ use std::{
 
 use quorate_client::{
     Client, OwnedPartition, WatchEvent,
-    internal::{GrantView, any_status, confirmed_level, report_use, when_some},
-    streams::LiveWatch,
+    internal::{GrantView, LiveWatch, any_status, confirmed_level, report_use, when_some},
 };
 use quorate_core::{
     Name, Revision, SessionId,

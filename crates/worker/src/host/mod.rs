@@ -36,8 +36,7 @@ use std::{
 use futures::future::BoxFuture;
 use quorate_client::{
     Client, Error, SessionOptions, WorkerProfile,
-    internal::{Holder, HolderOptions, RunLock},
-    registry::ownership::OnRejection,
+    internal::{Holder, HolderOptions, OnRejection, RunLock},
 };
 use quorate_core::{
     Name, PartitionId, Resources,

@@ -7,7 +7,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use quorate_client::registry::ownership::Denials;
+use quorate_client::internal::Denials;
 use tokio::{
     sync::Notify,
     time::{Instant, sleep},

@@ -13,7 +13,7 @@ use std::{
 };
 
 use futures::future::join_all;
-use quorate_client::{Client, WorkerProfile, registry::ownership::is_transient};
+use quorate_client::{Client, WorkerProfile, internal::is_transient};
 use quorate_core::{Name, registry::component::COMPONENT_LABEL};
 use tokio::{
     net::{TcpStream, lookup_host},

@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, pin::pin, time::Duration};
 
 use futures::future::{BoxFuture, join_all};
-use quorate_client::{Client, Error, streams::LiveWatch};
+use quorate_client::{Client, Error, internal::LiveWatch};
 use quorate_core::{
     Filter, Kind, Name, Revision,
     internal::deployment::{

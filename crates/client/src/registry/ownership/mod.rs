@@ -108,11 +108,6 @@ use quorate_core::{
 use quorate_proto::Reason;
 use tokio::time::{Instant, sleep_until};
 
-#[doc(hidden)]
-pub use self::holder::{
-    denials::Denials,
-    recovery::{OnRejection, is_transient},
-};
 pub(crate) use self::writes::FencedWrites;
 pub use self::{
     event::{IncomingPartition, OwnershipEvent},

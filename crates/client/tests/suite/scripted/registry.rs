@@ -5,8 +5,7 @@ use std::{sync::Arc, time::Duration};
 use parking_lot::Mutex;
 use quorate_client::{
     Client, Error, Ownership, OwnershipEvent, Reason, SessionLoss, SessionOptions, WorkerProfile,
-    internal::{Holder, HolderOptions},
-    registry::ownership::OnRejection,
+    internal::{Holder, HolderOptions, OnRejection},
     sessions::session::Clock,
 };
 use quorate_core::{Epoch, Name, PartitionId, RestoreEpoch, Revision};

@@ -8,7 +8,10 @@ use futures::{
     StreamExt as _,
     stream::{LocalBoxStream, unfold},
 };
-use quorate_client::{Client, Error, Reason, internal::LogLimit, streams::LiveMirror};
+use quorate_client::{
+    Client, Error, Reason,
+    internal::{LiveMirror, LogLimit},
+};
 use quorate_core::{
     Filter, Kind, Name, Record,
     internal::shard_set::{ShardSet, former},

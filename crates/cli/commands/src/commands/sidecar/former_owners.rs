@@ -3,7 +3,7 @@
 //! A split or merge gives processes to their new partition immediately. The former owner keeps a deleted partition that lists
 //! them, until it has stopped them or its session has ended.
 
-use quorate_client::{Client, OwnedPartition, streams::LiveMirror};
+use quorate_client::{Client, OwnedPartition, internal::LiveMirror};
 use quorate_core::{
     Filter, Kind, Name, Partition, PartitionState, RecordValue as _, internal::replaced_by,
 };

@@ -6,8 +6,7 @@ use anyhow::{Result, bail};
 use quorate::{Error, internal};
 use quorate_client::{
     Client, WorkerProfile,
-    internal::{HolderOptions, RunLock},
-    registry::ownership::is_transient,
+    internal::{HolderOptions, RunLock, is_transient},
 };
 use quorate_core::internal::shard_set::{SHARDS, ShardSet};
 use quorate_platform::log;

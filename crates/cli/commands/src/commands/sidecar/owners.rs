@@ -7,7 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::select_all;
 use quorate::internal::destination;
-use quorate_client::{Client, Error, internal::view_filter, streams::LiveMirror};
+use quorate_client::{
+    Client, Error,
+    internal::{LiveMirror, view_filter},
+};
 use quorate_core::{Epoch, Key, Kind, Name, RecordValue as _, streams::view::Route};
 use quorate_platform::log;
 

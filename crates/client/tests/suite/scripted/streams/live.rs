@@ -2,7 +2,7 @@
 
 use quorate_client::{
     WatchEvent,
-    streams::{LiveMirror, LiveWatch},
+    internal::{LiveMirror, LiveWatch},
 };
 use quorate_core::{Filter, Revision};
 use quorate_proto::v1::{self, watch_request::Start as Sent};
