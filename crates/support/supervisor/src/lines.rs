@@ -4,39 +4,43 @@ use std::{io, mem};
 
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, BufReader};
 
-use crate::failed::EXCERPT_BYTES;
-
 /// A line, without its LF or CRLF.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Line {
+pub enum Line {
+    /// A line that ended with a newline.
     Complete(Vec<u8>),
     /// The output ended before the line did.
     Unterminated(Vec<u8>),
-    /// The start of a line above the limit. It is reported immediately, since it may never end; the rest is skipped.
+    /// A line above the limit, cut off just above it. It is reported immediately, since it may never end; the rest is skipped.
     TooLong(Vec<u8>),
 }
 
 /// A line reader with a limit on the length of a line.
 #[derive(Debug)]
-pub(super) struct LineReader<R> {
+pub struct LineReader<R> {
     input: BufReader<R>,
     bytes_max: usize,
     /// The incomplete line read so far.
-    pub(super) partial: Vec<u8>,
+    pub partial: Vec<u8>,
     is_skipping: bool,
 }
 
 impl<R: AsyncRead + Unpin> LineReader<R> {
-    pub(super) fn new(input: R, bytes_max: usize) -> Self {
+    /// Creates a reader of lines that have at most `bytes_max` bytes.
+    pub fn new(input: R, bytes_max: usize) -> Self {
         Self { input: BufReader::new(input), bytes_max, partial: Vec::new(), is_skipping: false }
     }
 
-    pub(super) fn input(&mut self) -> &mut R {
+    /// Returns the output that is being read.
+    pub fn input(&mut self) -> &mut R {
         self.input.get_mut()
     }
 
     /// Returns the next line, or `None` at the end of the output. Cancel safe.
-    pub(super) async fn next(&mut self) -> io::Result<Option<Line>> {
+    ///
+    /// # Errors
+    /// Fails if the output cannot be read.
+    pub async fn next(&mut self) -> io::Result<Option<Line>> {
         loop {
             let remaining = self.bytes_max + "\r\n".len() - self.partial.len();
             (&mut self.input).take(remaining as u64).read_until(b'\n', &mut self.partial).await?;
@@ -50,7 +54,7 @@ impl<R: AsyncRead + Unpin> LineReader<R> {
                 continue;
             }
             return Ok(Some(if line.len() > self.bytes_max {
-                Line::TooLong(line[..line.len().min(EXCERPT_BYTES)].to_vec())
+                Line::TooLong(line)
             } else if is_complete {
                 Line::Complete(line)
             } else {
@@ -58,12 +62,6 @@ impl<R: AsyncRead + Unpin> LineReader<R> {
             }));
         }
     }
-}
-
-/// Returns the start of a line as text.
-pub(super) fn excerpt(line: &[u8]) -> String {
-    let more = if line.len() > EXCERPT_BYTES { "..." } else { "" };
-    format!("{}{more}", String::from_utf8_lossy(&line[..line.len().min(EXCERPT_BYTES)]))
 }
 
 #[cfg(test)]
