@@ -149,21 +149,17 @@ fn share_and_states(response: v1::GetShareResponse) -> Result<ShareAndStates, Co
 }
 
 /// Announces a worker's stop.
-#[derive(Debug, Clone)]
-pub(super) struct AnnounceStop {
-    pub(super) worker: Name,
-    pub(super) session: SessionId,
-    pub(super) warms_up: bool,
-}
-
-impl Call<holder::Stop> {
-    pub(super) fn new(client: &Client, stop: AnnounceStop) -> Self {
-        let request = v1::StopRequest {
-            worker: stop.worker.to_string(),
-            session: Some(stop.session.into()),
-            warm_up: stop.warms_up,
-            context: None,
-        };
-        Self::repeatable(client, holder::Stop(request))
-    }
+pub(super) fn announce_stop(
+    client: &Client,
+    worker: &Name,
+    session: SessionId,
+    warm_up: bool,
+) -> Call<holder::Stop> {
+    let request = v1::StopRequest {
+        worker: worker.to_string(),
+        session: Some(session.into()),
+        warm_up,
+        context: None,
+    };
+    Call::repeatable(client, holder::Stop(request))
 }

@@ -28,7 +28,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use self::recovery::{OnRejection, Recovery};
 use super::{
     Ownership, OwnershipEvent, Stage,
-    calls::{AnnounceStop, end_crashed},
+    calls::{announce_stop, end_crashed},
     incarnation::Change,
     inquiry::Inquiry,
     lifecycle::{Directive, Lifecycle, Notice},
@@ -38,12 +38,8 @@ use super::{
     run_lock::{RunLock, with_run_lock},
 };
 use crate::{
-    call::{Call, log_limit::LogLimit},
-    client::Client,
-    connections::peers::Peers,
-    error::Error,
-    internal::when_some,
-    sessions::session::Session,
+    call::log_limit::LogLimit, client::Client, connections::peers::Peers, error::Error,
+    internal::when_some, sessions::session::Session,
 };
 
 /// The timeout for announcing a stop, which never succeeds for the last member of a cluster.
@@ -293,18 +289,14 @@ impl Holder {
     /// Tells the cluster of the stop after a pause, if the worker is registered.
     fn announce_stop(&mut self, pause: Duration) {
         let Some(session) = self.session().map(Session::id) else { return };
-        let (client, worker) = (self.client().clone(), self.worker().clone());
-        let stop = AnnounceStop {
-            worker: worker.clone(),
-            session,
-            warms_up: self.options.stop_warm_up.is_some(),
-        };
+        let worker = self.worker().clone();
+        let warm_up = self.options.stop_warm_up.is_some();
+        let stop = announce_stop(self.client(), &worker, session, warm_up);
         let announce = async move {
             if !pause.is_zero() {
                 sleep(pause).await;
             }
-            Call::new(&client, stop)
-                .await
+            stop.await
                 .inspect_err(|error| log::debug!(%worker, %error, "the stop was not announced"))
         };
         let announce = timeout(ANNOUNCE_MAX, announce).map(|it| matches!(it, Ok(Ok(_))));
