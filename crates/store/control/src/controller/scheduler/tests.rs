@@ -332,6 +332,9 @@ fn served_set(state: &mut State, text: &str, count: u32) {
     let options = ShardSetOptions::default();
     let create = SetCommand::Create { name: name(text), count: Some(count), options };
     accept(state, &Command::Set(create));
+    while state.partitions_in(&name(text)) < count {
+        accept(state, &Command::Set(SetCommand::Convert(name(text))));
+    }
     for identity in ["a", "b"] {
         let session = open_session(state, "worker");
         let options = WorkerOptions { identity: Some(identity.into()), ..WorkerOptions::default() };
