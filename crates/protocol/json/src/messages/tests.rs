@@ -63,7 +63,7 @@ fn a_workers_resources_are_one_object_of_amounts_and_lists_of_names() {
     assert_eq!(resources.units["gpu"].names, ["0", "b"]);
 
     let error = |gpu| refused("partition/heartbeat", &json!({ "resources": { "gpu": gpu } }));
-    assert_eq!(error(json!(["0", true])), "resources.gpu.[1]: must be text");
+    assert_eq!(error(json!(["0", true])), "resources.gpu[1]: must be text");
     assert_eq!(error(json!("0")), "resources.gpu: must be a whole number, or a list of names");
 }
 
