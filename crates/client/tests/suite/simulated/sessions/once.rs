@@ -11,7 +11,7 @@ use quorate_core::{Filter, Key, Kind, MemberId, Name, Record, Revision};
 use quorate_proto::v1::{self, store_service_client::StoreServiceClient};
 use quorate_testkit::{
     SimCluster,
-    internal::{SimProgram, simulated},
+    internal::{SimProgram, simulated, until},
 };
 use tokio::{task::JoinHandle, time::sleep};
 
@@ -46,7 +46,10 @@ async fn writes_are_applied_exactly_once_despite_lost_responses_and_leader_chang
     let client = program.client();
     let (mut responses, mut lost) = (BTreeMap::new(), 0);
     for round in 0..4 {
-        let connected = client.put("other", "v").await.unwrap().header.member_id;
+        // A client moves to the leader in the background, and must not leave the connection that is about to be cut.
+        let connected = cluster.leader(Duration::from_secs(10)).await.unwrap();
+        let responder = async || client.put("other", "v").await.unwrap().header.member_id;
+        until("the client has moved to the leader", async || responder().await == connected).await;
         cluster.network().cut_one_way(connected, program.id());
         let numbers = round * IN_FLIGHT..(round + 1) * IN_FLIGHT;
         let puts = numbers.clone().map(|it| client.put("counter", it.to_string()).into_future());
