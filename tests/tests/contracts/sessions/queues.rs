@@ -6,7 +6,7 @@ use futures::future::try_join_all;
 use quorate_client::SessionOptions;
 use quorate_proto::v1;
 use quorate_testkit::{SimCluster, internal::simulated};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::clients::{Clients, prefixed};
 
@@ -57,6 +57,7 @@ async fn an_observer_of_an_election_reads_nothing_while_only_the_waiters_change(
     let leadership = session.campaign_at("q", "first").await.unwrap();
     let mut observer = client.watch_leader_at("q");
     observer.next().await.unwrap().expect("a leader");
+    timeout(Duration::from_millis(100), observer.next()).await.expect_err("it opens its watch");
     client.put(format!("q/{}/99", session.id()), "second").bound_to(session.id()).await.unwrap();
 
     let before = bytes_of_calls(&cluster);
