@@ -6,6 +6,7 @@ import gc
 import multiprocessing
 import os
 import signal
+import subprocess
 import threading
 import time
 
@@ -13,6 +14,7 @@ import pytest
 
 import quorate
 from quorate import Condition, Step
+from quorate.testing import binary
 
 # Generous: waited for only when something is wrong.
 PATIENCE_S = 180
@@ -239,22 +241,24 @@ def test_a_lock_that_nobody_waits_for_any_more_is_free(run):
     run(work)
 
 
-def test_work_is_cancelled_when_its_lock_is_lost(client, run):
+def test_work_is_cancelled_when_its_lock_is_lost(quorate_cluster, client, run):
+    def evict(lock):
+        session = lock.key.split("/")[-2]
+        endpoints = ",".join(quorate_cluster.endpoints)
+        subprocess.run([binary(), "--endpoints", endpoints, "session", "evict", session], check=True, timeout=30)
+
     async def work(other):
         with pytest.raises(quorate.LockLost):
-            async with other.lock("broken") as lock:
-                # A put detaches the key from its session. Only then can it be deleted.
-                await other.put(lock.key, "")
-                await other.delete(lock.key)
+            async with other.lock("broken", session=3.0) as lock:
+                await asyncio.to_thread(evict, lock)
                 await asyncio.sleep(60)
         # The task itself goes on.
         await asyncio.sleep(0)
         assert asyncio.current_task().cancelling() == 0
 
     run(work)
-    with pytest.raises(quorate.LockLost), client.lock("broken") as lock:
-        client.put(lock.key, "")
-        client.delete(lock.key)
+    with pytest.raises(quorate.LockLost), client.lock("broken", session=3.0) as lock:
+        evict(lock)
         until = time.monotonic() + 20
         while lock.is_held and time.monotonic() < until:
             time.sleep(0.01)

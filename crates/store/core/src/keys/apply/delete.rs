@@ -8,7 +8,8 @@
 //!   how workers and the commands for state delete.
 //!
 //! A program that lists keys and deletes each must not break a lock either. So the place of a protected session goes only in a
-//! transaction that is guarded by that session. Other sessions may be those of clients that unlock without a guard.
+//! transaction that is guarded by that session. So does a put that would detach it from that session: the lock would outlive its holder.
+//! Other sessions may be those of clients that unlock without a guard.
 
 use std::sync::Arc;
 
@@ -69,12 +70,29 @@ pub(super) fn run(
     Ok(found)
 }
 
+/// Checks that a put of an entry that is bound to `session` does not take a place away from its own session.
+pub(super) fn check_replacement(
+    draft: &Draft<'_>,
+    key: &Key,
+    session: Option<SessionId>,
+    guards: &[Guard],
+) -> Result<(), Rejection> {
+    // Nearly all keys end here, without a lookup.
+    let Some(holder) = session_of_place(&key.bytes).filter(|it| Some(*it) != session) else {
+        return Ok(());
+    };
+    match draft.get(key).and_then(|stored| holder_of_place(key, &stored.value)) {
+        Some(_) => check_guarded(draft, key, holder, guards),
+        None => Ok(()),
+    }
+}
+
 /// Returns the session that holds or awaits a lock with this key.
 fn holder_of_place(key: &Key, record: &Record) -> Option<SessionId> {
     record.session().filter(|session| session_of_place(&key.bytes) == Some(*session))
 }
 
-/// Checks that a protected session's place is deleted in the name of that session. Old logs have no protected sessions.
+/// Checks that a protected session's place is taken away in the name of that session. Old logs have no protected sessions.
 fn check_guarded(
     draft: &Draft<'_>,
     place: &Key,

@@ -136,6 +136,7 @@ impl Run<'_, '_> {
             Op::Put { key, value, lease, return_previous } => {
                 let key = Key::entry(key.clone());
                 let entry = self.entry(&key, value.as_ref(), *lease)?;
+                super::delete::check_replacement(self.draft, &key, entry.session, &[])?;
                 let previous = self.draft.get(&key).filter(|_| *return_previous);
                 let previous =
                     previous.map(|it| self.budget.reply(state, (&key, it))).transpose()?;

@@ -143,6 +143,7 @@ fn execute(
             if let Some(id) = record.session() {
                 session::require(draft, id)?;
             }
+            super::delete::check_replacement(draft, key, record.session(), guards)?;
 
             let previous = return_previous.then(|| draft.get(key).cloned()).flatten();
             if let Some(previous) = &previous {

@@ -96,6 +96,9 @@ fn the_lock_of_a_protected_session_is_deleted_only_with_that_session_as_a_guard(
     let entry = Record::Entry(Entry { value: "".into(), session: Some(holder) });
     accept(&mut state, &fixtures::put(place.clone(), entry));
 
+    let detach = fixtures::put(place.clone(), Record::Entry("x".into()));
+    assert_eq!(run(&mut state, 1, &detach), Err(Reason::PreconditionFailed));
+
     let range = KeyRange::Single(place);
     let guarded = |session| {
         Command::Transaction(Transaction {
