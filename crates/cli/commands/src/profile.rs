@@ -13,7 +13,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use quorate_core::internal::invisible_character;
+use quorate_core::{base::text_file, internal::invisible_character};
 use quorate_platform::path::PathReader;
 use serde::Deserialize;
 
@@ -40,7 +40,7 @@ struct Profile {
 pub(crate) fn fill(global: &mut Global) -> Result<(), Failure> {
     let named = env::var_os(VARIABLE).filter(|path| !path.is_empty()).map(PathBuf::from);
     let Some(path) = named.clone().or_else(default_path) else { return Ok(()) };
-    match fs::read_to_string(&path) {
+    match fs::read(&path).and_then(|bytes| text_file::decode(bytes).map_err(io::Error::other)) {
         Ok(text) => apply(global, &path, &text),
         Err(error) if named.is_none() && error.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(error) => Err(Failure::usage(format!("the profile {}: {error}", path.display()))),
