@@ -143,7 +143,7 @@ struct Options {
     is_idempotent: bool,
 }
 
-/// The constructors of unary calls. Each is named after its [`Safety`].
+/// The constructors of unary calls. Each is named after its `Safety`.
 impl<O: Operation> Call<O>
 where
     ResponseOf<O>: Message + Default,

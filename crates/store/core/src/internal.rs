@@ -137,7 +137,7 @@ pub mod shard_set {
             },
             set::{
                 Members, SHARDS, SHARDS_MAX, ShardSet, definition_key,
-                filling::{SHARDS_PER_REVISION_MAX, is_filling, missing_shards},
+                filling::{CONVERTER_LABEL, SHARDS_PER_REVISION_MAX, is_filling, missing_shards},
                 former, has_options, lineage, names, options_of, refuse_as_network,
                 workers::{
                     RESIZABLE_LABEL, SETS_LABEL, WorkerOptions, initial_count, is_dedicated,

@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, iter};
 use quorate_core::{
     Command, Name, Network, Revision, Set, SetCommand, Settings, State,
     internal::{
-        shard_set::{self, SHARDS_PER_REVISION_MAX, former, missing_shards},
+        shard_set::{self, CONVERTER_LABEL, SHARDS_PER_REVISION_MAX, former, missing_shards},
         timing::PLAN_MS,
     },
 };
@@ -36,7 +36,7 @@ impl Controller for Converter {
     const ASSISTS: bool = true;
 
     fn label() -> &'static str {
-        "converter"
+        CONVERTER_LABEL
     }
 
     fn held(_: &Settings) -> Option<HoldReason> {

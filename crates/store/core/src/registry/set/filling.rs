@@ -17,6 +17,9 @@ use crate::{
 /// Maximum number of shards that one revision adds to a new set.
 pub const SHARDS_PER_REVISION_MAX: u32 = 2_000;
 
+/// The label of the leader's commands that add the missing shards.
+pub const CONVERTER_LABEL: &str = "converter";
+
 /// Returns the number of shards that a hashed set has yet to get.
 #[must_use]
 pub fn missing_shards(state: &State, name: &Name) -> u32 {
@@ -45,8 +48,9 @@ pub(crate) fn next_shards(state: &State, name: &Name, set: &Set) -> impl Iterato
 mod tests {
     use super::*;
     use crate::{
-        Command, Level, SetCommand, ShardSetOptions,
+        Command, Level, Origin, Request, SetCommand, ShardSetOptions, Stamp, apply_request,
         fixtures::{accept, empty_state, name},
+        streams::notice,
     };
 
     #[test]
@@ -59,7 +63,10 @@ mod tests {
 
         let mut sizes = vec![state.partitions_in(&carts)];
         while is_filling(&state, &carts) {
-            accept(&mut state, &Command::Set(SetCommand::Convert(carts.clone())));
+            let fill = Request::from(Command::Set(SetCommand::Convert(carts.clone())));
+            let fill = Request { origin: Origin::new(CONVERTER_LABEL, ""), ..fill };
+            let event = apply_request(&mut state, Stamp::at(0), &fill).event.unwrap();
+            assert_eq!(notice::of_event(&event), [], "the set's own notice covers its shards");
             sizes.push(state.partitions_in(&carts));
         }
         assert_eq!(sizes, [2_000, 4_000, 4_001]);

@@ -31,6 +31,7 @@ use crate::{
         key::Key,
         name::Name,
     },
+    registry::set::filling::CONVERTER_LABEL,
     store::{
         command::Origin,
         kind::{Kind, RecordValue},
@@ -248,7 +249,7 @@ pub fn of_changes<'a>(
     origin: &Origin,
     changes: impl Iterator<Item = ChangedRecord<'a>> + Clone,
 ) -> Vec<Notice> {
-    let context = Context::of(changes.clone());
+    let context = Context::of(origin, changes.clone());
     let (revision, time_ms) = at;
     let bodies = changes.flat_map(|change| {
         let own = change.key.kind.notice().and_then(|make| make(change, &context));
@@ -281,10 +282,12 @@ pub(crate) struct Context {
     ended: BTreeSet<SessionId>,
     /// The keys of the sets and networks whose own records changed.
     definitions: BTreeSet<Key>,
+    /// Whether the leader gives a hashed set the shards that it lacks.
+    is_filling: bool,
 }
 
 impl Context {
-    fn of<'a>(changes: impl Iterator<Item = ChangedRecord<'a>>) -> Self {
+    fn of<'a>(origin: &Origin, changes: impl Iterator<Item = ChangedRecord<'a>>) -> Self {
         let mut ended = BTreeSet::new();
         let mut definitions = BTreeSet::new();
         for ChangedRecord { key, previous, current } in changes {
@@ -301,6 +304,7 @@ impl Context {
                 _ => {}
             }
         }
-        Self { ended, definitions }
+        let is_filling = *origin.label == *CONVERTER_LABEL && origin.attribution().is_none();
+        Self { ended, definitions, is_filling }
     }
 }

@@ -67,7 +67,7 @@ pub(super) fn membership(change: ChangedRecord<'_>, context: &Context) -> Option
         return None;
     }
     let set = change.key.as_partition()?.network;
-    if context.definitions.contains(&Key::set(&set)) {
+    if context.is_filling || context.definitions.contains(&Key::set(&set)) {
         return None;
     }
 
