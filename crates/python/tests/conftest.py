@@ -4,6 +4,7 @@ import asyncio
 import pathlib
 import re
 import subprocess
+import time
 
 import pytest
 from programs import Programs
@@ -41,14 +42,25 @@ def run_dir(tmp_path_factory):
         yield
 
 
+def is_deleted(client, key):
+    try:
+        client.delete(key)
+    except quorate.Rejected:
+        return False
+    return True
+
+
 @pytest.fixture
 def client(quorate_cluster):
     """For code without an event loop, on an empty store."""
     with quorate_cluster.client() as client:
         client.delete_prefix("")
-        # That spares the keys of networks that earlier tests have left.
+        # That spares the keys of networks that earlier tests have left. The lock of a killed program ends with its session.
+        deadline = time.monotonic() + 30
         for record in client.entries():
-            client.delete(record.key)
+            while not is_deleted(client, record.key):
+                assert time.monotonic() < deadline, f"{record.key} is still held"
+                time.sleep(0.1)
         yield client
 
 
