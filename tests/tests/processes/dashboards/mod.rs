@@ -137,7 +137,8 @@ async fn the_docs_name_only_exported_metrics() {
                 continue;
             };
             let is_word = name.chars().all(|c| c.is_ascii_lowercase() || c == '_');
-            let is_crate = root().join("crates").join(&name[8..]).is_dir();
+            let is_in = |group: &&str| root().join("crates").join(group).join(&name[8..]).is_dir();
+            let is_crate = ["", "protocol", "store", "support", "testing"].iter().any(is_in);
             assert!(!is_word || is_crate || is_listed(name), "{}: `{code}`", page.display());
         }
     }
