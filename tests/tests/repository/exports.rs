@@ -5,8 +5,9 @@
 use std::{fs, path::Path};
 
 /// The items that may mention internal types, since no program is given one or asked for one.
-const EXCEPTIONS: [&str; 3] = [
-    // The wire format of calls.
+const EXCEPTIONS: [&str; 4] = [
+    // The wire format of calls. The request in an RPC's type is hidden, but the snapshot prints all fields of a tuple.
+    "pub struct quorate::calls::",
     "quorate::store::Header::of(",
     // The kinds of records that are hidden from clients.
     "quorate::store::Record::",
