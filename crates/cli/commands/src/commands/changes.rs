@@ -8,7 +8,7 @@ use quorate_client::{
 };
 use quorate_core::{Filter, Key, KeyRange, Kind, Name, Revision};
 
-use super::Context;
+use super::{Context, contact::Contact};
 use crate::output::note;
 
 /// The interval of progress events, by which an idle stream shows that it has reached `end`.
@@ -18,7 +18,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) struct Changes {
     /// The first revision. `None` starts at the oldest retained one.
     pub(super) from: Option<Revision>,
-    /// The last revision, inclusive. `None` follows indefinitely.
+    /// The last revision, inclusive. `None` follows indefinitely, also through outages.
     pub(super) end: Option<Revision>,
     /// The records to include.
     pub(super) filter: Filter,
@@ -65,8 +65,13 @@ impl Changes {
         let mut from = self.from.unwrap_or(Revision(1));
         let mut may_skip = self.from.is_none();
         let mut stream = self.watch(context, client, from);
+        let mut contact = Contact::default();
         loop {
-            let event = match stream.next().await {
+            let next = match self.end {
+                Some(_) => stream.next().await,
+                None => contact.retry(async || stream.next().await).await,
+            };
+            let event = match next {
                 Ok(event) => event,
                 Err(error) => {
                     let is_compacted = error.reason() == Some(Reason::Compacted);

@@ -13,6 +13,7 @@ mod choose;
 mod completions;
 mod config;
 mod connection;
+mod contact;
 mod decisions;
 mod events;
 mod follow;

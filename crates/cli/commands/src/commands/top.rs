@@ -18,7 +18,7 @@ use quorate_core::{
 use quorate_worker::internal::{Overflow, reported_lag, reported_problems};
 use tokio::time::{Instant, timeout_at};
 
-use super::Context;
+use super::{Context, contact::Contact};
 use crate::{
     output::{
         busiest::{BusyRow, add_lag, add_problems, busiest},
@@ -93,10 +93,17 @@ async fn show(context: &Context, name: &Name, follows: bool) -> Result<()> {
     });
     let mut mirror = Mirror::default();
     let mut redraw_at: Option<Instant> = None;
+    let mut contact = Contact::default();
     loop {
+        let event = async {
+            match follows {
+                true => contact.retry(async || watch.next().await).await,
+                false => watch.next().await,
+            }
+        };
         let next = match redraw_at {
-            Some(at) => timeout_at(at, watch.next()).await.ok(),
-            None => Some(watch.next().await),
+            Some(at) => timeout_at(at, event).await.ok(),
+            None => Some(event.await),
         };
         match next.transpose().map_err(|error| context.explain(&error))? {
             Some(event) => match mirror.apply(event, |_, _, _| {}) {

@@ -9,7 +9,7 @@ use quorate_client::{
 use quorate_core::{Filter, Kind};
 use quorate_json::changes::Step;
 
-use super::{Context, internal_keys::InternalKeys};
+use super::{Context, contact::Contact, internal_keys::InternalKeys};
 use crate::{
     args::{Selection, Watch},
     explain::explain,
@@ -53,9 +53,10 @@ pub(super) async fn run(context: &Context, mut args: Watch) -> Result<()> {
 
     let mut watch = context.client()?.watch(options);
     let mut resume = ResumeNote(resumed);
+    let mut contact = Contact::default();
     let mut seen = 0;
     loop {
-        let mut event = match watch.next().await {
+        let mut event = match contact.retry(async || watch.next().await).await {
             Ok(event) => event,
             Err(error) => {
                 if matches!(error.reason(), Some(Reason::Compacted | Reason::WrongCluster)) {

@@ -2,4 +2,5 @@
 
 mod follow;
 mod history;
+mod outage;
 mod watch;

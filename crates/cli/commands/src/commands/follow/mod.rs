@@ -32,7 +32,7 @@ pub(super) use self::rows::{
     Allocations, Connections, Entries, Networks, Partitions, Pools, Sessions, Settings, Shards,
     Workers,
 };
-use super::Context;
+use super::{Context, contact::Contact};
 use crate::{
     output::{
         Row,
@@ -125,7 +125,7 @@ impl<L: RecordList> ShownList<L> {
 /// Prints a list, then its changes until a stop signal arrives.
 ///
 /// # Errors
-/// Fails if no coordinator is reachable for the duration of `--timeout`.
+/// Fails if the cluster is unavailable at the start, or rejects the watch.
 pub(super) async fn follow<L: RecordList>(context: &Context, list: L) -> Result<()>
 where
     L::Row: Clone + Serialize,
@@ -139,6 +139,7 @@ where
 {
     let client = context.client()?;
     let mut watch = watch_from_snapshot(&client, list.filter());
+    let mut contact = Contact::default();
     let mut followed = ShownList::new(list);
     let mut output: Option<Shown> = None;
     let mut revision = Revision::default();
@@ -146,7 +147,7 @@ where
     let mut is_stale = false;
     loop {
         tokio::select! {
-            event = watch.next() => {
+            event = contact.retry(async || watch.next().await) => {
                 let event = event.map_err(|error| context.explain(&error))?;
                 let at = event.revision();
                 if !followed.apply(event) {
@@ -158,7 +159,7 @@ where
             () = sleep_until(refresh_at), if is_stale => {}
         }
         if Instant::now() >= refresh_at {
-            let refreshed = followed.list.refresh(&client).await;
+            let refreshed = contact.retry(async || followed.list.refresh(&client).await).await;
             followed.touched.extend(refreshed.map_err(|error| context.explain(&error))?);
             refresh_at = Instant::now() + REFRESH_INTERVAL;
             is_stale = false;

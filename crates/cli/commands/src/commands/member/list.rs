@@ -6,11 +6,11 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use anyhow::Result;
-use quorate_client::{Client, Member};
+use quorate_client::{Client, Error, Member};
 use quorate_core::Revision;
 
 use crate::{
-    commands::Context,
+    commands::{Context, contact::Contact},
     output::{
         cluster::MemberRow,
         followed::{Mark, Shown},
@@ -23,26 +23,32 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Prints the members once.
 pub(super) async fn list(context: &Context) -> Result<()> {
-    let (_, rows) = fetch(context, &context.client()?).await?;
+    let (_, rows) = fetch(&context.client()?).await.map_err(|error| context.explain(&error))?;
     context.output.rows(&rows)
 }
 
 /// Prints the members, then each change, until a stop signal arrives.
 ///
 /// # Errors
-/// Fails if no coordinator is reachable for the duration of `--timeout`.
+/// Fails if the cluster is unavailable at the start, or rejects a read.
 pub(super) async fn follow(context: &Context) -> Result<()> {
     until_stopped(show(context)).await
 }
 
 async fn show(context: &Context) -> Result<()> {
     let client = context.client()?;
-    let (revision, rows) = fetch(context, &client).await?;
+    let mut contact = Contact::default();
+    let mut poll = async || {
+        let fetched = contact.retry(async || fetch(&client).await).await;
+        fetched.map_err(|error| context.explain(&error))
+    };
+
+    let (revision, rows) = poll().await?;
     let mut output = Shown::list(context.output, revision, &rows)?;
     let mut shown = by_id(rows);
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        let (revision, rows) = fetch(context, &client).await?;
+        let (revision, rows) = poll().await?;
         let rows = by_id(rows);
         output.changes(context.output, revision, &differing(&shown, &rows))?;
         shown = rows;
@@ -50,8 +56,8 @@ async fn show(context: &Context) -> Result<()> {
 }
 
 /// Fetches the members and the revision of the response.
-async fn fetch(context: &Context, client: &Client) -> Result<(Revision, Vec<MemberRow>)> {
-    let answer = client.members().await.map_err(|error| context.explain(&error))?;
+async fn fetch(client: &Client) -> Result<(Revision, Vec<MemberRow>), Error> {
+    let answer = client.members().await?;
     let (revision, answer) = (answer.revision(), answer.value);
     let row = |member: Member| MemberRow {
         member_id: member.id.get(),
