@@ -85,7 +85,7 @@ impl Row for SetPathRow {
 
 impl Row for PathRow {
     fn columns(table: &mut Table<'_, Self>) {
-        table.left("ID", |path| &path.row.id);
+        table.left("ID", |path| text::id(&path.row.id));
         table.left("STATE", |path| text::or_dash(path.row.state));
         table.right("EDGES", |path| text::or_dash(path.edges().map(<[_]>::len)));
         table.right("BYTES/S", |path| text::or_dash(path.edges().map(total_rate)));

@@ -1,8 +1,10 @@
 //! Makes text safe for a terminal. All human-readable output passes through here: results, errors, notes and logs.
 //!
 //! Keys, labels, reasons and messages are written by other users. A control character in them could move the
-//! cursor, rewrite earlier lines or set the clipboard, so it is shown as `·`. One character replaces one, which keeps
-//! columns aligned.
+//! cursor, rewrite earlier lines or set the clipboard, and a format character could reverse a line or hide
+//! text. Both are shown as `·`.
+
+use unicode_properties::{GeneralCategory, UnicodeGeneralCategory as _};
 
 /// Escapes text that must stay on one line: line breaks and tabs are replaced too.
 pub(crate) fn line(text: &str) -> String {
@@ -23,10 +25,20 @@ pub(crate) fn lines(text: &str) -> String {
     text.chars().map(|c| if matches!(c, '\n' | '\t') { c } else { printable(c) }).collect()
 }
 
+/// Returns whether a character affects the text around it instead of being drawn.
+pub(super) fn is_control_or_format(c: char) -> bool {
+    use GeneralCategory::{Control, Format, LineSeparator, ParagraphSeparator};
+
+    if c.is_ascii() {
+        return c.is_ascii_control();
+    }
+    matches!(c.general_category(), Control | Format | LineSeparator | ParagraphSeparator)
+}
+
 fn printable(c: char) -> char {
-    // Unicode's line and paragraph separators, and its bidirectional overrides and isolates.
-    let changes_layout = matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-    if c.is_control() || changes_layout { '·' } else { c }
+    // Emoji and several scripts are spelled with the two joiners, which move nothing.
+    let is_joiner = matches!(c, '\u{200c}' | '\u{200d}');
+    if is_control_or_format(c) && !is_joiner { '·' } else { c }
 }
 
 #[cfg(test)]
@@ -41,5 +53,12 @@ mod tests {
         assert_eq!(lines("a\tb\nc"), "a\tb\nc");
         let text = "größer 日本語 עברית 👩\u{200d}💻 \\x1b";
         assert_eq!(line(text), text);
+    }
+
+    #[test]
+    fn direction_marks_and_invisible_characters_are_replaced() {
+        for format in "\u{61c}\u{200e}\u{200f}\u{202a}\u{2069}\u{200b}\u{feff}\u{e0041}".chars() {
+            assert_eq!(line(&format!("a{format}b")), "a·b", "{format:?}");
+        }
     }
 }

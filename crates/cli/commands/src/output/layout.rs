@@ -1,12 +1,15 @@
 //! Lays out the columns of a table: aligned under a header, and without colours, so that they survive pipes.
 //!
-//! Where the columns do not fit, text is wrapped at spaces, and a final prose column moves below its row.
+//! Where the columns do not fit, text is wrapped at spaces, and a final prose column moves below its row. Widths are in the
+//! columns of a terminal, of which a CJK character or an emoji takes two, and a combining accent none.
 //!
 //! `comfy-table` 8.0.1 cannot replace this. It breaks a word that is wider than its column, so one number reads as two. It cannot
 //! move a column below its row. It pads every row to a huge key, and breaks that key at 65,535 characters. It also takes about
 //! three times as long for 30,000 rows.
 
 use std::fmt;
+
+use unicode_width::UnicodeWidthStr as _;
 
 /// Space between columns.
 const GAP: &str = "  ";
@@ -46,9 +49,9 @@ pub(super) struct Column {
 impl Column {
     /// Returns the width that the column would have without a limit.
     pub(super) fn natural_width(&self) -> usize {
-        let widths = self.cells.iter().map(|cell| cell.chars().count());
+        let widths = self.cells.iter().map(|cell| width_of(cell));
         let aligned = widths.filter(|width| self.style != Style::Id || *width <= ALIGNED_ID_MAX);
-        aligned.fold(self.title.chars().count(), usize::max)
+        aligned.fold(width_of(self.title), usize::max)
     }
 
     /// Returns the least width of the column. Words are never broken, since part of a number would read as another number.
@@ -56,11 +59,11 @@ impl Column {
         if !self.wraps() {
             return self.natural_width();
         }
-        let mut longest = self.title.chars().count();
+        let mut longest = width_of(self.title);
         for cell in &self.cells {
             if cell.len() > longest {
                 let words = cell.split(' ').filter(|word| word.len() > longest);
-                longest = words.map(|word| word.chars().count()).fold(longest, usize::max);
+                longest = words.map(width_of).fold(longest, usize::max);
             }
         }
         longest
@@ -107,7 +110,7 @@ pub(super) fn push_line<'a>(
 ) {
     let start = text.len();
     for ((column, width), cell) in columns.iter().zip(widths).zip(cells) {
-        let padding = &PADDING[..PADDED_MAX.min(*width).saturating_sub(cell.chars().count())];
+        let padding = &PADDING[..PADDED_MAX.min(*width).saturating_sub(width_of(cell))];
         match column.style {
             Style::Right => text.extend([padding, cell, GAP]),
             _ => text.extend([cell, padding, GAP]),
@@ -169,14 +172,25 @@ fn next_line<'a>(rest: &mut Option<&'a str>, width: usize) -> Option<&'a str> {
     if text.len() <= width {
         return Some(text);
     }
-    let Some((beyond, _)) = text.char_indices().nth(width) else { return Some(text) };
 
-    let first_too_far = || Some(beyond + text[beyond..].find(' ')?);
-    let last_within =
-        if text[beyond..].starts_with(' ') { None } else { text[..beyond].rfind(' ') };
-    let Some(space) = last_within.or_else(first_too_far) else { return Some(text) };
-    *rest = Some(&text[space + 1..]);
-    Some(&text[..space])
+    let mut words = text.split(' ');
+    let first = words.next().unwrap_or_default();
+    let mut end = first.len();
+    let mut used = width_of(first);
+    for word in words {
+        used += 1 + width_of(word);
+        if used > width {
+            *rest = Some(&text[end + 1..]);
+            break;
+        }
+        end += 1 + word.len();
+    }
+    Some(&text[..end])
+}
+
+/// Returns the width of text in a terminal. It is at most the length in bytes.
+fn width_of(text: &str) -> usize {
+    if text.is_ascii() { text.len() } else { text.width() }
 }
 
 #[cfg(test)]
@@ -191,6 +205,7 @@ mod tests {
         };
         assert_eq!(wrap("ab abcdefgh c", 3), ["ab", "abcdefgh", "c"]);
         assert_eq!(wrap("äö ü  ß", 4), ["äö ü", "ß"]);
+        assert_eq!(wrap("日本 語 a", 5), ["日本", "語 a"]);
         assert_eq!(wrap("", 4), [""]);
     }
 }

@@ -156,6 +156,15 @@ mod tests {
     }
 
     #[test]
+    fn wide_and_combining_characters_keep_the_columns_aligned() {
+        let rows = ["日本語", "👩\u{200d}💻", "e\u{301}"].map(|name| [name, "1", "up"]);
+        assert_eq!(
+            table(&rows).to_string(),
+            "NAME    N  STATE\n日本語  1  up\n👩\u{200d}💻      1  up\ne\u{301}       1  up\n"
+        );
+    }
+
+    #[test]
     fn a_huge_cell_stays_whole_and_does_not_inflate_other_rows() {
         let shown = table(&[[&"k".repeat(70_000), "1", "up"], ["short", "1", "up"]]).to_string();
         let lengths: Vec<_> = shown.lines().map(str::len).collect();

@@ -37,7 +37,9 @@ pub(crate) fn shorten(text: &str) -> String {
 /// Formats the id of a partition. It is quoted and escaped if it could be mistaken for another.
 pub(crate) fn id(id: &str) -> String {
     let name = id.split_once('/').map_or(id, |(_, name)| name);
-    if name.trim() != name || invisible_character(name, 0).is_some() {
+    let has_invisible =
+        name.contains(escape::is_control_or_format) || invisible_character(name, 0).is_some();
+    if name.trim() != name || has_invisible {
         return format!("{id:?}");
     }
     id.to_owned()
@@ -102,5 +104,12 @@ mod tests {
         assert_eq!(long.chars().count(), CELL_CHARS_MAX);
         assert!(long.ends_with('…'));
         assert_eq!(short_cell(b"short"), "short");
+    }
+
+    #[test]
+    fn an_id_with_a_format_character_is_quoted_and_names_it() {
+        assert_eq!(id("s/a\u{202e}b"), r#""s/a\u{202e}b""#);
+        assert_eq!(id("s/a\u{61c}\u{2066}"), r#""s/a\u{61c}\u{2066}""#);
+        assert_eq!(id("s/日本 a·b"), "s/日本 a·b");
     }
 }
