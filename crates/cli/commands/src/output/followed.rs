@@ -55,10 +55,16 @@ impl Shown {
             rows.iter().try_for_each(|row| output.one("", &line(row)))?;
             return Ok(Self::default());
         }
-        let table = output.table(rows);
-        output.text(&table.to_string())?;
+        let (shown, text) = Self::begin(output.table(rows));
+        output.text(&text)?;
+        Ok(shown)
+    }
+
+    /// Formats the initial list, with a title for every column that a later change can fill.
+    fn begin<R>(table: Table<'_, R>) -> (Self, String) {
+        let table = table.open_ended();
         let widths = table.shown().into_iter().map(|column| (column.title, column.natural_width()));
-        Ok(Self { widths: widths.collect() })
+        (Self { widths: widths.collect() }, table.to_string())
     }
 
     /// Prints the rows that changed at revision `at`.
@@ -81,11 +87,11 @@ impl Shown {
         Ok(())
     }
 
-    /// Formats a row in the columns of the list, and with its remark if it has one.
+    /// Formats a row in the columns of the list.
     fn line<R: Row>(&mut self, mark: Mark, at: Revision, row: &R) -> String {
         let table = Table::of(slice::from_ref(row)).wide();
         let mut columns = table.shown();
-        columns.retain(|column| self.widths.contains_key(column.title) || table.is_remark(column));
+        columns.retain(|column| self.widths.contains_key(column.title));
 
         let mut widths = Vec::new();
         for column in &columns {
@@ -112,6 +118,26 @@ mod tests {
         fn columns(table: &mut Table<'_, Self>) {
             table.left("NAME", |row| row.0);
             table.right("N", |row| row.1);
+        }
+    }
+
+    #[derive(Serialize)]
+    struct Remarked(&'static str);
+
+    impl Row for Remarked {
+        fn columns(table: &mut Table<'_, Self>) {
+            table.left("NAME", |_| "a");
+            table.prose("NOTE", |row| row.0);
+            table.remark("NOTE");
+        }
+    }
+
+    #[test]
+    fn a_list_that_starts_without_remarks_has_their_column() {
+        for rows in [&[][..], &[Remarked("")]] {
+            let (mut shown, text) = Shown::begin(Table::of(rows));
+            assert!(text.starts_with("NAME  NOTE\n"), "{text}");
+            assert_eq!(shown.line(Mark::New, Revision(7), &Remarked("late")), "+ 7  a     late\n");
         }
     }
 

@@ -58,6 +58,11 @@ impl<'a, R> Table<'a, R> {
         Self { limit: usize::MAX, ..self }
     }
 
+    /// Shows the remark column even if it is empty, for a table that gets further rows later.
+    pub(super) fn open_ended(self) -> Self {
+        Self { remark: None, ..self }
+    }
+
     /// Adds a left-aligned column.
     pub(crate) fn left<C: Display>(&mut self, title: &'static str, cell: impl Fn(&'a R) -> C) {
         self.add(title, Style::Left, &|row| cell(row).to_string());
@@ -107,7 +112,7 @@ impl<'a, R> Table<'a, R> {
         shown
     }
 
-    pub(super) fn is_remark(&self, column: &Column) -> bool {
+    fn is_remark(&self, column: &Column) -> bool {
         self.remark == Some(column.title)
     }
 

@@ -26,6 +26,7 @@ fn interrupt(mut running: Running) {
 fn lists_are_followed_until_they_are_interrupted() {
     let cluster = Cluster::start();
     partitions(&cluster);
+    pools(&cluster);
     members(&cluster);
 }
 
@@ -56,6 +57,16 @@ fn partitions(cluster: &Cluster) {
     json.json_where(|line| line["op"] == "delete");
     interrupt(shown);
     interrupt(json);
+}
+
+fn pools(cluster: &Cluster) {
+    let shown = start(cluster, &["pool", "list"]);
+    let header = shown.line().unwrap();
+    assert!(header.ends_with("UNITS"), "{header}");
+    cluster.run(&["pool", "create", "gpus", "--capacity", "gpu=[first,second]"]).text(0);
+    let line = shown.line().unwrap();
+    assert!(line.starts_with("+ ") && line.contains("second"), "{line}");
+    interrupt(shown);
 }
 
 fn members(cluster: &Cluster) {

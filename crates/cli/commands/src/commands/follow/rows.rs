@@ -8,7 +8,7 @@ use quorate_client::{
 };
 use quorate_core::{
     AllocationId, Connection, ConnectionState, Filter, Key, KeyRange, Kind, Name, Network,
-    Partition, PartitionId, Pool, Record, RecordValue, SessionId, Worker,
+    Partition, PartitionId, Pool, PoolUnits, Record, RecordValue, SessionId, Worker,
     cluster::setting::{SETTINGS, definition},
     internal::shard_set::former,
     streams::view::{Grant, Path, PathId, Route},
@@ -109,7 +109,7 @@ impl RecordList for Connections {
     }
 }
 
-/// `pool list`, with the granted amounts of each pool.
+/// `pool list`, with the granted amounts and the named units of each pool.
 pub(in crate::commands) struct Pools;
 
 impl RecordList for Pools {
@@ -117,13 +117,13 @@ impl RecordList for Pools {
     type Row = PoolSummaryRow;
 
     fn filter(&self) -> Filter {
-        of_kinds(&[Kind::Pool, Kind::Allocation])
+        of_kinds(&[Kind::Pool, Kind::PoolUnits, Kind::Allocation])
     }
 
     fn change(&mut self, key: &Key, _: Option<&Record>, _: Option<&Record>) -> Vec<Name> {
         let pool = match key.as_allocation() {
             Some(allocation) => Some(allocation.pool),
-            None => key.id::<Pool>(),
+            None => key.id::<Pool>().or_else(|| key.id::<PoolUnits>()),
         };
         pool.into_iter().collect()
     }
@@ -149,7 +149,9 @@ impl RecordList for Pools {
                 None => in_use.waiting += 1,
             }
         }
-        Some(PoolSummaryRow::new(name.as_str(), pool, &in_use))
+        let units = value::<PoolUnits>(records, name).map(|named| named.units.clone());
+        let row = PoolSummaryRow::new(name.as_str(), pool, &in_use);
+        Some(PoolSummaryRow { units: Some(units.unwrap_or_default()), ..row })
     }
 }
 
