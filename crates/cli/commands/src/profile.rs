@@ -40,7 +40,7 @@ struct Profile {
 pub(crate) fn fill(global: &mut Global) -> Result<(), Failure> {
     let named = env::var_os(VARIABLE).filter(|path| !path.is_empty()).map(PathBuf::from);
     let Some(path) = named.clone().or_else(default_path) else { return Ok(()) };
-    match fs::read(&path).and_then(|bytes| text_file::decode(bytes).map_err(io::Error::other)) {
+    match read(&path) {
         Ok(text) => apply(global, &path, &text),
         Err(error) if named.is_none() && error.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(error) => Err(Failure::usage(format!("the profile {}: {error}", path.display()))),
@@ -61,6 +61,10 @@ pub(crate) fn write(dir: &Path, name: &str, endpoints: &[String]) -> io::Result<
     );
     fs::write(&file, text)?;
     Ok(file)
+}
+
+fn read(path: &Path) -> io::Result<String> {
+    text_file::decode(fs::read(path)?).map_err(io::Error::other)
 }
 
 fn default_path() -> Option<PathBuf> {
@@ -143,6 +147,21 @@ mod tests {
         assert_eq!(global.endpoints, endpoints);
         assert_eq!(global.secured.ca, Some(dir.path().join("ca.pem")));
         assert_eq!(global.secured.key_file, Some(dir.path().join("me@example.org.key")));
+    }
+
+    #[test]
+    fn a_profile_may_be_in_utf_16_or_have_a_byte_order_mark() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("profile.toml");
+        let text = "\u{feff}endpoints = ['a:1']\r\n";
+        let little_endian = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let big_endian = text.encode_utf16().flat_map(u16::to_be_bytes).collect();
+        for bytes in [text.as_bytes().to_vec(), little_endian, big_endian] {
+            fs::write(&file, bytes).unwrap();
+            let mut global = global("quorate status");
+            apply(&mut global, &file, &read(&file).unwrap()).unwrap();
+            assert_eq!(global.endpoints, ["a:1"]);
+        }
     }
 
     #[test]

@@ -52,6 +52,7 @@ fn pools_are_created_shared_and_deleted() {
     assert_eq!((&rows[1]["id"], &rows[1]["state"]), (&json!(second), &json!("waiting")));
     let pools = cluster.json(&["pool", "list"]);
     assert_eq!((&pools[0]["grants"], &pools[0]["waiting"]), (&json!(1), &json!(1)));
+    assert_eq!(pools[0]["starving_after_ms"], 30_000, "by default, no request starves");
     assert_eq!(pools[0]["granted"], json!({ "cpu_millis": 2_000 }));
     assert_eq!(pools[0]["tenants"][0]["limit"], json!({ "cpu_millis": 3_000 }));
     let table = cluster.run(&["allocation", "list"]);
