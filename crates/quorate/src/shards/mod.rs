@@ -150,7 +150,8 @@ impl ShardSet {
     /// Sets how long a moving shard waits for its requests, and then for its `save`, or for the host to read its `Leaving`. The
     /// second wait restarts whenever the host reads an event or finishes another shard. The default is 10 s.
     ///
-    /// If a request or `save` takes longer, the shard is served again and moves later. A stop waits for them instead.
+    /// If a request or `save` takes longer, the shard is served again and moves later. A stop waits for them instead. Each
+    /// `save` that succeeds too late doubles the time for that shard's next one, so a shard with slow saves still moves.
     pub fn handoff_timeout(self, timeout: Duration) -> Self {
         Self { handoff_timeout: timeout, ..self }
     }

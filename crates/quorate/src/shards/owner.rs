@@ -301,6 +301,7 @@ impl<'a> Term<'a> {
                     Remark::TaskFailed(error) => holder.lifecycle.task_failed(it.id(), it.epoch(), &error, Instant::now()),
                     Remark::PeriodicSaveFailed(error) => holder.lifecycle.periodic_save_failed(it.id(), it.epoch(), &error),
                     Remark::SaveRefused => holder.lifecycle.save_refused(it.id(), it.epoch(), Instant::now()),
+                    Remark::SavedLate => holder.lifecycle.saved_late(it.id(), it.epoch()),
                     Remark::Closed => holder.lifecycle.reload(it.id(), it.epoch(), Instant::now()),
                     Remark::Lagging(standby) => holder.lifecycle.standby_lags(it.id(), it.epoch(), &standby),
                 },

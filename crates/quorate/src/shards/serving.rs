@@ -13,7 +13,9 @@ use tokio::{
 };
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{Shard, job::supervise, owner::Owner, state::AnyState, traffic::InFlight};
+use super::{
+    Shard, job::supervise, owner::Owner, shard::Remark, state::AnyState, traffic::InFlight,
+};
 
 /// How long cancelled work may take to drop its guards.
 const CANCEL_MAX: Duration = Duration::from_secs(1);
@@ -215,8 +217,13 @@ impl<'a> Serving<'a> {
         };
         let (sender, saved) = oneshot::channel();
         let guard = shard.guard(None);
-        // Nobody receives the result of a save that was given up.
-        let save = async move { drop(sender.send(keeper.save(guard, state).await)) };
+        let save = async move {
+            let result = keeper.save(guard, state).await;
+            // Nobody receives the result of a save that was given up.
+            if let Err(Ok(())) = sender.send(result) {
+                shard.say(Remark::SavedLate);
+            }
+        };
         self.save = Some(AbortOnDropHandle::new(task::spawn(save)));
         saved.map(|it| it.unwrap_or_else(|_| Err("save was cancelled".to_owned()))).boxed()
     }

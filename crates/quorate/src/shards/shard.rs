@@ -94,6 +94,8 @@ pub(super) enum Remark {
     PeriodicSaveFailed(String),
     /// Its save has failed in a way that no retry can change.
     SaveRefused,
+    /// Its save has succeeded after the handoff gave it up.
+    SavedLate,
     /// Its state has taken a suspension for the end of the ownership.
     Closed,
 }

@@ -75,6 +75,46 @@ async fn a_drain_waits_for_a_save_that_hangs_and_the_owner_serves_meanwhile() {
 }
 
 #[tokio::test(crate = "simulated")]
+async fn a_drain_moves_a_shard_whose_saves_always_exceed_the_handoff_timeout() {
+    for (save_time, has_periodic_saves) in [(15, false), (35, false), (15, true), (35, true)] {
+        let cluster = SimCluster::serving(1).await;
+        let stored = Arc::new(AtomicU32::new(0));
+        let serve = async |address| {
+            let source = stored.clone();
+            let load = move |_, _| std::future::ready(Ok(AtomicU32::new(source.load(SeqCst))));
+            let database = stored.clone();
+            let save = move |_, state: Arc<AtomicU32>| {
+                let database = database.clone();
+                let value = state.load(SeqCst);
+                async move {
+                    sleep(save_time * SECOND).await;
+                    database.store(value, SeqCst);
+                    Ok(())
+                }
+            };
+            let mut set = connect(&cluster).shards("s", 1).with_state(load, save);
+            if !has_periodic_saves {
+                set = set.without_periodic_saves();
+            }
+            set.serve_at(address).await.unwrap()
+        };
+        let old = serve("old").await;
+        old.state(&local(&old.router(), "k").await).store(1, SeqCst);
+        let new = serve("new").await;
+        connect(&cluster).drain_worker(&name("s.old")).await.unwrap();
+
+        let moved = async {
+            while new.owned().is_empty() {
+                sleep(SECOND).await;
+            }
+        };
+        let case = format!("{save_time} s, periodic saves: {has_periodic_saves}");
+        timeout(600 * SECOND, moved).await.expect(&case);
+        assert_eq!(new.state(&local(&new.router(), "k").await).load(SeqCst), 1, "{case}");
+    }
+}
+
+#[tokio::test(crate = "simulated")]
 async fn tasks_that_fail_on_the_only_copy_leave_it_ready_and_serving() {
     let cluster = SimCluster::serving(1).await;
     let (set_up, is_up) = watch::channel(false);

@@ -111,6 +111,13 @@ impl Lifecycle {
         }
     }
 
+    /// A save that was given up has succeeded. It was slow and did not hang, so the next one gets twice the time.
+    pub fn saved_late(&mut self, id: &PartitionId, epoch: Epoch) {
+        if let Some(entry) = self.current(id, epoch) {
+            entry.late_saves += 1;
+        }
+    }
+
     /// The host has lost unsaved state of a partition.
     pub fn state_lost(&mut self, id: &PartitionId, cause: &str) {
         self.notices.push(Notice::Report(id.clone(), Report::StateLost(error_text(cause))));

@@ -131,6 +131,8 @@ struct Entry {
     loading: Option<(Instant, bool)>,
     /// Whether the last directive was `Step::GiveUp`.
     is_given_up: bool,
+    /// How many of its saves have succeeded after they were given up.
+    late_saves: u32,
     departure: Option<Departure>,
     /// Whether a handoff has failed to save it.
     is_unsaved: bool,
@@ -635,6 +637,7 @@ impl Entry {
             retry_at: None,
             loading: None,
             is_given_up: false,
+            late_saves: 0,
             departure: None,
             is_unsaved: false,
             is_refused: false,

@@ -28,6 +28,7 @@ enum Input {
     Stop,
     HeldUp,
     CaughtUp,
+    SavedLate,
     Wait(u64),
 }
 
@@ -45,6 +46,7 @@ fn input() -> impl Strategy<Value = Input> {
         1 => Just(Input::PatientStop),
         3 => Just(Input::HeldUp),
         2 => Just(Input::CaughtUp),
+        1 => Just(Input::SavedLate),
         2 => Just(Input::TaskFails),
         3 => Just(Input::Suspension),
         8 => prop_oneof![Just(500), Just(2_000), Just(10_000)].prop_map(Input::Wait),
@@ -119,6 +121,7 @@ impl Model {
                 lifecycle.held_up(id, epoch, now);
             }
             (Input::CaughtUp, _) => lifecycle.caught_up(id, epoch, now),
+            (Input::SavedLate, _) => lifecycle.saved_late(id, epoch),
             (Input::TaskFails, _) => lifecycle.task_failed(id, epoch, "no", now),
             (Input::Suspension, _) if lifecycle.is_suspended => lifecycle.resume(now),
             (Input::Suspension, _) if lifecycle.keeps_state => lifecycle.suspend(),

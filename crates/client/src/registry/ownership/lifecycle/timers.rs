@@ -6,6 +6,9 @@
 //! | the work in flight | the save fails | the save fails, and is retried | saved anyway |
 //! | a save | it fails | it is reported, and goes on | discarded |
 //!
+//! Each save that succeeds after it was given up doubles the time for the partition's next save. So a partition with slow saves
+//! moves in the end, while a save that hangs earns no longer pause. A host that insists on leaving waits only for the handoff timeout.
+//!
 //! A host that does not keep state cannot give up a save, and is stopped by force instead, unless it `awaits_saves`.
 //!
 //! After a revocation, the work in flight gets at most half of the grace period. Saves are then tried for the rest of it, whatever
@@ -23,7 +26,7 @@ use quorate_core::{
 use quorate_platform::log;
 use tokio::time::Instant;
 
-use super::{Departure, Entry, Lifecycle, Notice, Phase, Step, Stop};
+use super::{Departure, Entry, Lifecycle, Notice, Phase, Step, Stop, TIMEOUT_MAX};
 
 /// A load that takes longer is logged.
 const SLOW_LOAD: Duration = Duration::from_secs(60);
@@ -128,9 +131,18 @@ impl Lifecycle {
             phase if self.is_suspended && !self.insists && phase != Phase::Lost => return None,
             Phase::Saving if has_no_timeout && !self.gives_up(entry) => None,
             Phase::Quiescing => Some(since + self.handoff_timeout),
+            Phase::Saving if !self.must_leave(entry) && !entry.is_given_up => {
+                let shared = self.progress.deadline(since, self.handoff_timeout);
+                Some(shared.max(since + self.save_timeout(entry)))
+            }
             _ => Some(self.progress.deadline(since, self.handoff_timeout)),
         };
         timeout.into_iter().chain(entry.grace_deadline()).min()
+    }
+
+    fn save_timeout(&self, entry: &Entry) -> Duration {
+        let factor = 2_u32.saturating_pow(entry.late_saves);
+        self.handoff_timeout.saturating_mul(factor).min(TIMEOUT_MAX)
     }
 
     fn check_retry(&mut self, id: &PartitionId, now: Instant) {
