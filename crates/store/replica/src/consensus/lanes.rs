@@ -216,15 +216,22 @@ mod tests {
         let mut lanes = Lanes::new(LIMITS);
         let bulk = Weight { class: Class::Bulk, cost: BULK_WINDOW };
         (0..100).for_each(|_| assert_eq!(lanes.push(Flow::EXPIRIES, bulk, 'e'), []));
-        let (first, slot) = batch(&mut lanes, Route::Log).unwrap();
+        let (first, mut slot) = batch(&mut lanes, Route::Log).unwrap();
         assert_eq!(first, "e");
         assert!(batch(&mut lanes, Route::Log).is_none());
 
         assert_eq!(lanes.push(Flow::INTERNAL, bulk, 'g'), []);
         assert_eq!(lanes.push(Flow(7), PUT, 'l'), []);
         assert_eq!(batch(&mut lanes, Route::Log).unwrap().0, "l");
-        lanes.settle(slot);
-        assert_eq!(batch(&mut lanes, Route::Log).unwrap().0, "g", "grants overtake the expiries");
+
+        let mut order = String::new();
+        for _ in 0..3 {
+            lanes.settle(slot);
+            let next;
+            (next, slot) = batch(&mut lanes, Route::Log).unwrap();
+            order += &next;
+        }
+        assert_eq!(order, "ege", "the grants wait for one expiry, not for all");
     }
 
     #[test]
