@@ -58,7 +58,7 @@ Examples:
   quorate quota list --output json";
 
 const SET_EXAMPLES: &str = "\
-The store's default quota is about 1/8 of the smallest coordinator's memory. With a much larger one,
+The store's default quota is about 1/8 of the smallest voter's memory. With a much larger quota,
 coordinators can run out of memory. At a quota, writes that add data fail with QUOTA_EXCEEDED;
 reads and deletes keep working, and sessions and locks draw on a reserve.
 

@@ -276,8 +276,8 @@ Examples:
 
 const SET_EXAMPLES: &str = "\
 Options, needs and labels that are not given stay as they are. Owners whose resources no longer
-match are asked to release their shards, a few at a time. A worker of the Rust or Python library, or
-a sidecar, sets what its program names again when it starts.
+match are asked to release their shards, a few at a time. Your values survive restarts of the workers.
+A starting worker changes an option only if it asks for another value than workers last did.
 
 Examples:
   quorate shards set carts --restart-grace 30s --release-deadline 2m
