@@ -209,30 +209,24 @@ impl<'a> Term<'a> {
         let session = SessionOptions::new(owner.client.session_ttl);
         let ownership = clients.control.own_partitions(&owner.worker, profile, session);
         let ownership = if owner.warms_up { ownership.with_warm_up() } else { ownership };
-        // With a restart grace, the shards wait for this copy and not for a successor.
-        let hands_over = owner.options.restart_grace_ms.is_none();
         let options = HolderOptions {
             reports_loads: owner.state.is_some(),
             keeps_standbys: owner.state.as_ref().is_some_and(|it| it.can_follow()),
-            expects_standbys: owner.options.standbys.is_some(),
             keeps_state: owner.state.is_some(),
             awaits_work: true,
             awaits_saves: false,
             force_stop_after: owner.force_stop_after,
             load_timeout: owner.load_timeout,
             handoff_timeout: owner.handoff_timeout,
-            stop_warm_up: owner
-                .options
-                .warm_up_ms
-                .filter(|_| hands_over)
-                .map(Duration::from_millis),
+            set: Some(set.name.clone()),
             on_rejection: OnRejection::Retry,
             lock: owner.lock.clone(),
             loads: owner.inbox.loads.clone(),
             peers: owner.inbox.peers.clone(),
             units: owner.copy.units.clone(),
+            ..HolderOptions::default()
         };
-        let holder = Holder::new(ownership, options);
+        let holder = Holder::new(ownership, options.with_policies(&owner.options));
         let hosting = Hosting::new(owner, set.clone(), clients.fenced);
         owner.table.set_ready(holder.lifecycle.is_ready());
         Self { owner, holder, hosting, is_leaving: false }

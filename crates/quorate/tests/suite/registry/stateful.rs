@@ -115,6 +115,23 @@ async fn load_gets_the_result_of_the_warm_up_and_routers_see_the_move() {
 }
 
 #[tokio::test(crate = "simulated")]
+async fn a_stop_waits_for_a_warm_up_that_was_turned_on_after_the_worker_started() {
+    let cluster = SimCluster::serving(3).await;
+    let set = || {
+        connect(&cluster).shards("carts", 1).with_state(
+            |_, warm| async move { Ok(warm.unwrap_or("cold")) },
+            |_, _| async { Ok(()) },
+        )
+    };
+    let old = set().serve_at("old:80").await.unwrap();
+    assert_eq!(*old.state(&local(&old.router(), "k").await), "cold");
+
+    let new = set().warm_up(DEADLINE, |_| async { Ok("warm") }).serve_at("new:80").await.unwrap();
+    old.stop().await.unwrap();
+    assert_eq!(*new.state(&local(&new.router(), "k").await), "warm");
+}
+
+#[tokio::test(crate = "simulated")]
 async fn a_slow_reader_gets_leaving_for_every_shard_even_if_gained_was_unread() {
     let cluster = SimCluster::serving(3).await;
     let mut shards = serve(&connect(&cluster), 32, 0).await;

@@ -16,7 +16,7 @@ use std::{sync::Arc, time::Duration};
 
 use futures::{FutureExt as _, future::BoxFuture};
 use quorate_core::{
-    Name,
+    Name, ShardSetOptions,
     internal::{
         lease::Units,
         status::{Abilities, Report},
@@ -74,6 +74,8 @@ pub struct HolderOptions {
     pub handoff_timeout: Duration,
     /// How long its stop waits for its successors to warm up.
     pub stop_warm_up: Option<Duration>,
+    /// The set whose policies its stop reads again, since an operator may have changed them. See [`Self::with_policies`].
+    pub set: Option<Name>,
     /// Which errors are final for it.
     pub on_rejection: OnRejection,
 
@@ -100,11 +102,26 @@ impl Default for HolderOptions {
             load_timeout: None,
             handoff_timeout: Duration::from_secs(10),
             stop_warm_up: None,
+            set: None,
             on_rejection: OnRejection::Fail,
             lock: None,
             loads: Loads::default(),
             peers: Peers::default(),
             units: Units::new(),
+        }
+    }
+}
+
+impl HolderOptions {
+    /// Lets a stop wait for the warm-ups and standbys that a set's policies ask for.
+    #[must_use]
+    pub fn with_policies(self, policies: &ShardSetOptions) -> Self {
+        // With a restart grace, the shards wait for this worker and not for a successor.
+        let warm_up_ms = policies.warm_up_ms.filter(|_| policies.restart_grace_ms.is_none());
+        Self {
+            stop_warm_up: warm_up_ms.map(Duration::from_millis),
+            expects_standbys: policies.standbys.is_some(),
+            ..self
         }
     }
 }
@@ -125,7 +142,8 @@ pub struct Holder {
     registered: Option<Registered>,
     /// A lost session, until the host has stopped its partitions.
     lost: Option<Session>,
-    announcing: Option<BoxFuture<'static, bool>>,
+    /// The announcement of a stop. If it succeeds, it yields the options with the set's current policies.
+    announcing: Option<BoxFuture<'static, Option<HolderOptions>>>,
     recovery: Recovery,
     retry_at: Option<Instant>,
     log: LogLimit,
@@ -226,8 +244,12 @@ impl Holder {
                     self.lifecycle.answered(&question, &answer, Instant::now());
                 }
             }
-            is_drained = when_some(self.announcing.as_mut()) => {
+            announced = when_some(self.announcing.as_mut()) => {
                 self.announcing = None;
+                let is_drained = announced.is_some();
+                if let Some(options) = announced {
+                    self.options = options;
+                }
                 let has_standbys = self.options.expects_standbys
                     || matches!(&self.ownership.stage, Stage::Registered(it) if it.holdings.has_standbys);
                 let wait = self.options.stop_warm_up.map(|it| it + ANNOUNCE_MAX);
@@ -290,16 +312,27 @@ impl Holder {
     fn announce_stop(&mut self, pause: Duration) {
         let Some(session) = self.session().map(Session::id) else { return };
         let worker = self.worker().clone();
-        let warm_up = self.options.stop_warm_up.is_some();
-        let stop = announce_stop(self.client(), &worker, session, warm_up);
+        let client = self.client().clone();
+        let mut options = self.options.clone();
         let announce = async move {
             if !pause.is_zero() {
                 sleep(pause).await;
             }
-            stop.await
+            // If the set cannot be read, as after its deletion, the known policies stay.
+            if let Some(set) = &options.set
+                && let Ok(found) = client.get_shard_set(set).without_states().await
+            {
+                options = options.with_policies(&found.value.options);
+            }
+
+            let stop = announce_stop(&client, &worker, session, options.stop_warm_up.is_some());
+            let stopped = stop.await;
+            stopped
                 .inspect_err(|error| log::debug!(%worker, %error, "the stop was not announced"))
+                .ok()
+                .map(|_| options)
         };
-        let announce = timeout(ANNOUNCE_MAX, announce).map(|it| matches!(it, Ok(Ok(_))));
+        let announce = timeout(ANNOUNCE_MAX, announce).map(|it| it.ok().flatten());
         self.announcing = Some(announce.boxed());
     }
 
