@@ -50,7 +50,7 @@ use crate::{
     members::MemberContact,
     opaque::Opaque,
     outcome::{Committed, Fate, Freshness, Role, Status, Unanswered},
-    overload::Flow,
+    overload::{Flow, cost::Weight},
     session::Sessions,
     tasks::Tasks,
     transport::{Lane, Peer, Transport},
@@ -294,7 +294,7 @@ impl Store {
         Committed { term: view.term, index: LogIndex(view.index.get() + 1), outcome }
     }
 
-    /// Commits a request in the control lane, only if this coordinator leads: it is never forwarded.
+    /// Commits a controller's request, only if this coordinator leads: it is never forwarded.
     ///
     /// # Errors
     /// Fails like [`Store::propose`], and immediately if another member leads.
@@ -305,8 +305,10 @@ impl Store {
     ) -> Result<Committed, Unanswered> {
         self.await_leases(&request.command, deadline).await?;
         self.check_not_suspended()?;
+        let encoded = EncodedRequest::new(request);
+        let weight = Weight::of_controller(&self.view().state, &request.command, encoded.len());
         let waiting =
-            self.parts.proposer.submit(EncodedRequest::new(request), Origin::Forwarded)?;
+            self.parts.proposer.submit_as(encoded, Origin::Forwarded, Flow::INTERNAL, weight)?;
         self.outcome(waiting, deadline).await
     }
 

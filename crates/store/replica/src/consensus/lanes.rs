@@ -3,6 +3,7 @@
 //! ```text
 //! control --> fair queue --> window --+
 //! light   --> fair queue --> window --+--> batches, each of one class
+//! bulk    --> fair queue --> window --+
 //! heavy   --> fair queue --> window --+
 //! ```
 //!
@@ -19,13 +20,15 @@ use crate::overload::{
 
 /// The cost that may wait in one lane: about a second of work.
 const QUEUE_COST_MAX: u64 = 64 * WORK_MAX;
-/// Minimum capacity of the control lane, however low `limits.proposals_max` is.
+/// The cost of the bulk commands in the log. Every other write waits until those are applied, which takes a few milliseconds.
+const BULK_WINDOW: u64 = WORK_MAX / 8;
+/// Minimum capacity of the control and bulk lanes, however low `limits.proposals_max` is.
 const CONTROL_QUEUE_MIN: usize = 1_024;
 /// The maximum number of forwarded batches in flight per lane.
 pub(super) const FORWARDED_MAX: usize = 256;
 
 /// The classes, in priority order.
-const CLASSES: [Class; 3] = [Class::Control, Class::Light, Class::Heavy];
+const CLASSES: [Class; 4] = [Class::Control, Class::Light, Class::Bulk, Class::Heavy];
 
 /// Sizes of the lanes.
 #[derive(Debug, Clone, Copy)]
@@ -60,7 +63,7 @@ pub(super) struct Slot {
 /// The proposer's queues: one fair queue and in-flight window per class.
 #[derive(Debug)]
 pub(super) struct Lanes<T> {
-    lanes: [Lane<T>; 3],
+    lanes: [Lane<T>; 4],
     limits: Limits,
 }
 
@@ -79,8 +82,8 @@ struct InFlight {
 
 impl<T> Lanes<T> {
     pub(super) fn new(limits: Limits) -> Self {
-        let lane = |class| {
-            let len_min = if class == Class::Control { CONTROL_QUEUE_MIN } else { 0 };
+        let lane = |class: Class| {
+            let len_min = if class.is_control() { CONTROL_QUEUE_MIN } else { 0 };
             let queue = FairQueue::new(limits.queue.max(len_min), QUEUE_COST_MAX);
             Lane { queue, in_flight: Default::default() }
         };
@@ -168,7 +171,11 @@ impl Limits {
         }
 
         let batch = self.batch_bytes as u64;
-        let window = batch.max(WORK_MAX) * if class == Class::Heavy { 1 } else { 2 };
+        let window = match (class, route) {
+            (Class::Bulk, Route::Log) => BULK_WINDOW,
+            (Class::Bulk | Class::Heavy, _) => batch.max(WORK_MAX),
+            (Class::Control | Class::Light, _) => 2 * batch.max(WORK_MAX),
+        };
         window.saturating_sub(in_flight.cost).min(batch)
     }
 }
@@ -202,6 +209,29 @@ mod tests {
             assert_eq!(order.collect::<Vec<_>>(), ["c", "l", "h"]);
             assert_eq!((lanes.drain().len(), lanes.waiting()), (62, 0));
         }
+    }
+
+    #[test]
+    fn a_write_waits_behind_one_large_bulk_command_however_many_are_due() {
+        let mut lanes = Lanes::new(LIMITS);
+        let bulk = Weight { class: Class::Bulk, cost: BULK_WINDOW };
+        (0..100).for_each(|_| assert_eq!(lanes.push(Flow::EXPIRIES, bulk, 'e'), []));
+        let (first, mut slot) = batch(&mut lanes, Route::Log).unwrap();
+        assert_eq!(first, "e");
+        assert!(batch(&mut lanes, Route::Log).is_none());
+
+        assert_eq!(lanes.push(Flow::INTERNAL, bulk, 'g'), []);
+        assert_eq!(lanes.push(Flow(7), PUT, 'l'), []);
+        assert_eq!(batch(&mut lanes, Route::Log).unwrap().0, "l");
+
+        let mut order = String::new();
+        for _ in 0..3 {
+            lanes.settle(slot);
+            let next;
+            (next, slot) = batch(&mut lanes, Route::Log).unwrap();
+            order += &next;
+        }
+        assert_eq!(order, "ege", "the grants wait for one expiry, not for all");
     }
 
     #[test]

@@ -283,7 +283,7 @@ impl Dispatcher {
         let proposal = Proposal::join(self.clock.unix_ms(), &commands);
         let bytes = proposal.bytes().len();
         let large = (bytes >= LARGE_BYTES_MIN).then(|| self.raft.clone());
-        let is_paced = permit.class() != Class::Control && self.space.is_short();
+        let is_paced = !permit.class().is_control() && self.space.is_short();
         let space = is_paced.then(|| self.space.clone());
 
         let (responder, outcome) = ProgressResponder::complete_only();

@@ -10,6 +10,7 @@ use quorate_core::{
         etcd::{EtcdCommand, Op, Selection, Txn},
         expiry::ExpiryCommand,
         policy::PolicyCommand,
+        shard_set::missing_shards,
     },
 };
 
@@ -52,8 +53,17 @@ pub(crate) enum Class {
     Control,
     /// Other cheap writes.
     Light,
+    /// Control commands that change many records, such as hundreds of grants or reports, and the expiries of sessions.
+    Bulk,
     /// Large or expensive writes.
     Heavy,
+}
+
+impl Class {
+    /// Whether its writes keep sessions and ownership working, so that neither a low limit nor a short disk holds them back.
+    pub(crate) fn is_control(self) -> bool {
+        matches!(self, Self::Control | Self::Bulk)
+    }
 }
 
 /// How a write is scheduled.
@@ -69,6 +79,17 @@ impl Weight {
         Self { class: Class::Control, cost: bytes as u64 + CHANGE }
     }
 
+    /// Weighs a controller's command. It is never heavy, so that no flood of data delays it.
+    pub(crate) fn of_controller(state: &State, command: &Command, bytes: usize) -> Self {
+        let Self { cost, .. } = Self::of(state, command, bytes);
+        Self { class: if cost <= LIGHT_MAX { Class::Control } else { Class::Bulk }, cost }
+    }
+
+    /// Weighs the expiry of a session. Many can be due at once, so even a cheap one is bulk.
+    pub(crate) fn of_expiry(state: &State, id: SessionId) -> Self {
+        Self { class: Class::Bulk, ..Self::of(state, &Command::CloseSession { id }, 0) }
+    }
+
     /// Weighs a client's command of `bytes` encoded bytes.
     pub(crate) fn of(state: &State, command: &Command, bytes: usize) -> Self {
         let (bytes, mut probe) = (bytes as u64, Probe { state, left: PROBED_MAX });
@@ -82,6 +103,10 @@ impl Weight {
             }
             Command::CloseSession { id } => probe.session(*id),
             Command::Policy(PolicyCommand::Report(_, reports)) => reports.len() as u64 * 2 * CHANGE,
+            Command::AssignPartitions { grants } => grants.len() as u64 * 2 * CHANGE,
+            Command::Set(SetCommand::Convert(name)) => {
+                u64::from(missing_shards(state, name)) * CHANGE
+            }
             Command::DeleteNetwork { name } => [Kind::Partition, Kind::Connection]
                 .map(|kind| probe.sum(&KeyRange::in_network(kind, name), usize::MAX, |_| CHANGE))
                 .iter()
@@ -97,7 +122,8 @@ impl Weight {
         };
         let cost = bytes + work.clamp(CHANGE, WORK_MAX);
         let class = match is_control(command) {
-            true if bytes <= LIGHT_MAX => Class::Control,
+            true if cost <= LIGHT_MAX => Class::Control,
+            true if bytes <= LIGHT_MAX => Class::Bulk,
             false if cost <= LIGHT_MAX => Class::Light,
             _ => Class::Heavy,
         };
@@ -287,7 +313,11 @@ impl Probe<'_> {
 
 #[cfg(test)]
 mod tests {
-    use quorate_core::{Key, Precondition, Stamp, apply, fixtures::empty_state};
+    use quorate_core::{
+        Grant, Key, PartitionId, Precondition, Stamp, apply,
+        fixtures::{empty_state, name, register_worker},
+        internal::status::Report,
+    };
 
     use super::*;
 
@@ -345,6 +375,27 @@ mod tests {
             assert_eq!(weight.class, class, "case {number}");
             assert!(weight.cost <= bytes as u64 + WORK_MAX, "case {number}");
         }
+    }
+
+    #[test]
+    fn a_command_on_many_partitions_is_bulk_whoever_proposes_it() {
+        let mut state = state();
+        let owner = register_worker(&mut state, "w");
+        let ids = |count| (0..count).map(|number| PartitionId::new(name("carts"), number));
+
+        for (count, class) in [(10, Class::Control), (250, Class::Bulk)] {
+            let grants = ids(count).map(|partition| Grant { partition, owner: owner.clone() });
+            let grants = Command::AssignPartitions { grants: grants.collect() };
+            assert_eq!(Weight::of_controller(&state, &grants, 100).class, class);
+
+            let reports = ids(count).map(|id| (id, Report::PreloadFailed(String::new())));
+            let reports = Command::Policy(PolicyCommand::Report(owner.session, reports.collect()));
+            assert_eq!(Weight::of(&state, &reports, 100).class, class);
+        }
+
+        let large = all(vec![put("a".into(), 100_000)]);
+        assert_eq!(Weight::of_controller(&state, &large, 100_000).class, Class::Bulk);
+        assert_eq!(Weight::of_expiry(&state, owner.session).class, Class::Bulk);
     }
 
     #[test]

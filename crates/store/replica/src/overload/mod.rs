@@ -34,6 +34,9 @@ impl Flow {
     /// The commands of the coordinator itself, and those forwarded by a release without flows.
     pub const INTERNAL: Self = Self(0);
 
+    /// The expiries of sessions. When many workers die, these take turns with the grants of their partitions.
+    pub(crate) const EXPIRIES: Self = Self(1);
+
     /// Returns the flow of the caller that `name` identifies.
     pub fn of(name: &impl Serialize) -> Self {
         Self::from_high_bits(digest(name))

@@ -20,7 +20,7 @@ use quorate_core::{
 use quorate_proto::v1;
 use quorate_storage::{EncodedRequest, View};
 use tokio::{
-    sync::{Semaphore, watch::error::RecvError},
+    sync::watch::error::RecvError,
     time::{Instant, sleep_until},
 };
 
@@ -39,6 +39,7 @@ use crate::{
         proposer::{self, Answer},
     },
     outcome::{Fate, Unanswered},
+    overload::{Flow, cost::Weight},
 };
 use quorate_platform::log;
 
@@ -46,9 +47,6 @@ use quorate_platform::log;
 const CHUNK: usize = 1_000;
 /// Maximum number of expiries in flight. Further due sessions wait for them.
 const EXPIRIES_MAX: usize = 256;
-/// Maximum number of records that the expiries in the log release. Other writes wait while those are applied, so the death of many
-/// workers is spread over several log entries. A session with more records goes alone.
-const RELEASED_RECORDS_MAX: u32 = 1_024;
 /// Delay before an expiry with an unknown outcome is proposed again.
 const AGAIN_AFTER: Duration = Duration::from_millis(200);
 /// How long to sleep without any deadline, unless the state changes.
@@ -64,8 +62,6 @@ struct Shared {
     parts: Arc<Parts>,
     deadlines: Mutex<Deadlines>,
     revocations: Mutex<Revocations>,
-    /// One permit for each of the [`RELEASED_RECORDS_MAX`].
-    releases: Semaphore,
     expired: AtomicU64,
     batches: AtomicU64,
 }
@@ -92,7 +88,6 @@ impl Keeper {
             parts,
             deadlines: Mutex::default(),
             revocations: Mutex::default(),
-            releases: Semaphore::new(RELEASED_RECORDS_MAX as usize),
             expired: AtomicU64::new(0),
             batches: AtomicU64::new(0),
         };
@@ -343,13 +338,13 @@ impl Keeper {
     }
 
     async fn propose(&self, id: SessionId, request: EncodedRequest) -> Answer {
-        let held = self.shared.parts.published.load().state.bound_to(id).map_or(0, |it| it.len());
-        let records = u32::try_from(held).unwrap_or(u32::MAX).min(RELEASED_RECORDS_MAX);
-        let _turn = self.shared.releases.acquire_many(records).await;
+        let parts = &self.shared.parts;
+        let weight = Weight::of_expiry(&parts.published.load().state, id);
 
         // Marked as forwarded, so that a deposed leader does not forward the expiry to its
         // successor.
-        let submitted = self.shared.parts.proposer.submit(request, proposer::Origin::Forwarded);
+        let submitted =
+            parts.proposer.submit_as(request, proposer::Origin::Forwarded, Flow::EXPIRIES, weight);
         let unknown = || Err(Unanswered::Stopped { fate: Fate::Unknown });
         submitted?.await.unwrap_or_else(|_| unknown())
     }
