@@ -20,8 +20,8 @@ use super::runner::{Action, ActionCount, Controller, Now, Pace, Plan};
 
 use crate::activity::{ControllerName, HoldReason};
 
-/// Maximum number of workers, and of targets, removed in one reconcile pass.
-const REMOVED_MAX: usize = 100;
+/// Maximum number of targets that one command clears.
+const TARGETS_MAX: usize = 100;
 
 /// The controller that garbage-collects stale workers and partition targets.
 #[derive(Debug, Default)]
@@ -43,7 +43,8 @@ impl Controller for Janitor {
                 tally: ActionCount::Planned(vec![("worker", 1)]),
             })
         });
-        Ok(removed.take(REMOVED_MAX).chain(forget_targets(state)).collect())
+        // Each removal is a command of its own, and they are proposed one at a time. So even thousands delay no other write.
+        Ok(removed.chain(forget_targets(state)).collect())
     }
 }
 
@@ -71,7 +72,7 @@ fn forget_targets(state: &State) -> Option<Action> {
             && matches!(partition.state, PartitionState::Unassigned | PartitionState::Releasing);
         waits.then(|| key.as_partition()).flatten()
     });
-    let waiting: Vec<PartitionId> = waiting.take(REMOVED_MAX).collect();
+    let waiting: Vec<PartitionId> = waiting.take(TARGETS_MAX).collect();
     let first = waiting.first()?;
     let count = waiting.len() as u64;
     let reason = format!("{first} was to go to a worker that is gone; so were {} more", count - 1);

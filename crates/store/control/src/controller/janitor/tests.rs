@@ -88,14 +88,13 @@ fn a_worker_that_dies_after_its_set_was_deleted_is_removed_in_the_next_pass() {
 }
 
 #[test]
-fn a_pass_removes_a_bounded_number_of_workers() {
+fn a_pass_removes_all_workers_that_are_due_however_many_have_died() {
     let mut state = newest_state();
-    for at in 0..REMOVED_MAX + 20 {
+    for at in 0..250 {
         let session = worker(&mut state, &format!("w{at:03}"));
         run(&mut state, &Command::CloseSession { id: session });
     }
-    assert_eq!(pass(&mut state, 2 * DAY_MS), REMOVED_MAX);
-    assert_eq!(pass(&mut state, 2 * DAY_MS), 20);
+    assert_eq!(pass(&mut state, 2 * DAY_MS), 250);
     assert_eq!(pass(&mut state, 2 * DAY_MS), 0);
 }
 
