@@ -43,7 +43,7 @@ impl Controller for Janitor {
                 tally: ActionCount::Planned(vec![("worker", 1)]),
             })
         });
-        // Each removal is a command of its own, and they are proposed one at a time. So even thousands delay no other write.
+        // The removals are proposed one at a time, so another write waits for at most one of them.
         Ok(removed.chain(forget_targets(state)).collect())
     }
 }
