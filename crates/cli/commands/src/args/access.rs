@@ -37,9 +37,10 @@ pub(crate) enum AccountCommand {
     /// Create an account, or replace its roles
     #[command(after_help = ACCOUNT_SET_EXAMPLES)]
     Set {
-        /// Name of the account: the name in its certificate, or the prefix of its tokens
+        /// Name of the account: the name in its certificate, or the text with which its tokens
+        /// begin
         name: AccountName,
-        /// Roles of the account; a new account without any has no permissions
+        /// Roles of the account. A new account without roles has no permissions
         #[arg(long, value_name = "ROLE,...", value_delimiter = ',')]
         role: Vec<Name>,
         /// Remove all roles of an existing account
@@ -63,7 +64,7 @@ pub(crate) enum AccountCommand {
         /// Validity period, in days
         #[arg(long, value_name = "DAYS", default_value_t = 90, value_parser = clap::value_parser!(u32).range(1..=3_650))]
         days: u32,
-        /// Write it to this new file, which only you can read, instead of printing it
+        /// Write the token to this new file, which only you can read, instead of printing the token
         #[arg(long, value_name = "FILE")]
         file: Option<PathBuf>,
     },
@@ -84,13 +85,14 @@ Examples:
   quorate role list --output json";
 
 const ROLE_SET_EXAMPLES: &str = "\
-A permission is a right, an area and, optionally, a name or a prefix that ends with a star:
+A permission consists of a right and an area, such as 'read keys'. To limit the permission to part
+of the area, add a colon and either a name or a prefix that ends with a star.
 
   rights  read (see), write (use: change keys, run partitions), admin (define: networks, pools)
   areas   keys, networks, workers, pools, settings, members, backups, access, all
 
-Each right includes those before it. Open streams end when their account loses the permission to
-read them.
+The right write includes read, and admin includes both. An open watch or other stream ends when its
+account loses the permission to read what the stream delivers.
 
 Examples:
   quorate role set orders --allow 'write keys:orders/*' --allow 'read keys:prices/*'
@@ -108,8 +110,9 @@ Examples:
   quorate account list --output json";
 
 const ACCOUNT_SET_EXAMPLES: &str = "\
-The account `anonymous` applies to unauthenticated clients (no certificate and no token). If it
-does not exist, they have full access where TLS is optional, and none where it is required.
+The account `anonymous` applies to unauthenticated clients (no certificate and no token). If that
+account does not exist, such clients have full access on a coordinator where TLS is optional, and no
+access on a coordinator that requires TLS.
 
 Examples:
   quorate account set web --role orders,prices
@@ -120,8 +123,9 @@ Examples:
   quorate account delete web";
 
 const TOKEN_EXAMPLES: &str = "\
-Programs can authenticate with a token instead of a certificate: `--token-file`, or the HTTP header
-`authorization: Bearer TOKEN`. The cluster stores only its hash, so it cannot be shown again.
+Programs can authenticate with a token instead of a certificate. Pass the token with `--token-file`,
+or in the HTTP header `authorization: Bearer TOKEN`. The cluster stores only a hash of the token, so
+the token cannot be shown again.
 
 Examples:
   quorate account token web --file web.token

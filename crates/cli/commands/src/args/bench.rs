@@ -40,14 +40,15 @@ pub(crate) struct BenchLoad {
     /// Number of distinct keys
     #[arg(long, value_name = "N", default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub(crate) keys: u32,
-    /// Use the keys below bench/NAME/, also if they exist; without --keep they are deleted at the
-    /// end [default: a new name]
+    /// Use the keys below bench/NAME/, even if they already exist. Without --keep, these keys are
+    /// deleted at the end [default: a new name]
     #[arg(long, value_name = "NAME")]
     pub(crate) key_set: Option<quorate_core::Name>,
     /// Do not delete the written keys at the end
     #[arg(long)]
     pub(crate) keep: bool,
-    /// Write without sessions: cheaper, but a write whose response is lost cannot be retried safely
+    /// Write without sessions. This is cheaper, but a write whose response is lost cannot be
+    /// retried safely
     #[arg(long)]
     pub(crate) no_sessions: bool,
 }
@@ -136,8 +137,8 @@ pub(crate) struct BenchMessages {
     /// Messages per second [default: as many as possible]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..), conflicts_with = "pauses")]
     pub(crate) rate: Option<u32>,
-    /// Measure delivery pauses instead: while the receiving partition moves, or after its worker is
-    /// killed, with a TTL of 2 s
+    /// Instead of throughput, measure how long delivery pauses while the receiving partition moves,
+    /// or after its worker is killed. The worker's session has a TTL of 2 s
     #[arg(long, value_name = "CAUSE")]
     pub(crate) pauses: Option<Pauses>,
 }
@@ -152,9 +153,10 @@ pub(crate) enum Pauses {
 }
 
 const MESSAGES_EXAMPLES: &str = "\
-Starts two workers in this process, and a network with a source on one and a sink on the other.
-Checks that every message arrives once. Latency is measured from the source to the sink; most of
-it is the time in the window. Exit code 1 on any error.
+Starts two workers in this process, and a network with a source on one worker and a sink on the
+other. Checks that every message arrives once. Latency is measured from the source to the sink. Most
+of the latency is time spent waiting behind the other messages in flight (see --window). Exit code 1
+on any error.
 
 Examples:
   quorate bench messages
@@ -177,23 +179,26 @@ pub(crate) struct BenchFailover {
     /// TTL of the workers' sessions: a lost worker's partitions are reassigned after this time
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = values::duration)]
     pub(crate) ttl: Duration,
-    /// Number of connections, shared by the workers; at least one for every 800
+    /// Number of connections, shared by the workers. At least one connection is needed for every
+    /// 800 workers
     #[arg(long, value_name = "N", default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub(crate) connections: u32,
     /// Number of workers that restart one after the other, before the failure
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub(crate) restarts: u32,
-    /// Pause after each phase, so that its background work can be measured
+    /// Pause this long after each phase of the benchmark, so that you can measure the cluster's
+    /// background work
     #[arg(long, value_name = "DURATION", value_parser = values::duration)]
     pub(crate) pause: Option<Duration>,
 }
 
 const FAILOVER_EXAMPLES: &str = "\
-Registers workers, creates networks and waits until every partition has an owner. Then some
-workers stop renewing their sessions. Checks at every revision that no worker owns more than its
-capacity, that owners are alive and that epochs grow. Each worker has its own change stream, which
-must deliver its assignments. Exit code 1 on any error. Removes its networks and workers at the end.
-Its workers serve only its own networks, and other workers get none of their partitions.
+Registers workers, creates networks and waits until every partition has an owner. Then some workers
+stop renewing their sessions. Checks at every revision that no worker owns more than its capacity,
+that owners are alive and that fencing tokens grow. Each worker has its own change stream, which
+must deliver that worker's assignments. Exit code 1 on any error. The benchmark removes its networks
+and workers at the end. Its workers serve only the networks that it has created, and your own
+workers get no partitions of those networks.
 
 Examples:
   quorate bench failover

@@ -10,7 +10,7 @@ use super::values;
 #[derive(Debug, Args)]
 #[command(after_help = STATUS_EXAMPLES)]
 pub(crate) struct Status {
-    /// Wait until a leader has a quorum, at most this long [default without a value: 1m]
+    /// Wait at most this long until there is a leader with a quorum [default without a value: 1m]
     #[arg(
         long,
         value_name = "DURATION",
@@ -24,11 +24,11 @@ pub(crate) struct Status {
 
 const STATUS_EXAMPLES: &str = "\
 Asks the coordinators in --endpoints for the membership, and then each coordinator for its status.
-One reachable address is enough, and no quorum is needed. Exit code 0 while a leader has a quorum,
-even if other coordinators are down; 4 otherwise.
+One reachable address is enough, and no quorum is needed. The exit code is 0 if a leader has a
+quorum, even if some coordinators are down. Otherwise it is 4.
 
-Roles: leader, follower, learner (has no vote), candidate (seeks election), forming (waits for
-other coordinators before there is a cluster), unreachable.
+Roles: leader, follower, learner (has no vote), candidate (seeks election), forming (waits for other
+coordinators in order to form or join a cluster), unreachable.
 
 Examples:
   quorate status

@@ -54,7 +54,8 @@ pub(crate) struct ConnectionList {
 #[derive(Debug, Args)]
 #[command(after_help = MATRIX_EXAMPLES)]
 pub(crate) struct ConnectionMatrix {
-    /// Show only the links from and to this worker, and list them all
+    /// Show only the links from and to this worker, and list all of those links instead of the 20
+    /// worst
     #[arg(long, value_name = "NAME", value_parser = values::name)]
     pub(crate) worker: Option<Name>,
     /// List every link, not only the 20 worst
@@ -97,10 +98,10 @@ pub(crate) struct ConnectionReport {
     /// The connection, such as 'net/0->net/1'
     #[arg(value_name = "ID", value_parser = of_network)]
     pub(crate) id: ConnectionId,
-    /// Report that it carries messages
+    /// Report that the connection carries messages
     #[arg(long, required_unless_present = "broken")]
     pub(crate) up: bool,
-    /// Report that it is broken, and why (at most 128 bytes)
+    /// Report that the connection is broken, with this text of at most 128 bytes as the reason
     #[arg(long, value_name = "TEXT", conflicts_with = "up")]
     pub(crate) broken: Option<String>,
     /// Session of the worker that owns one of the two partitions; `worker list` shows it
@@ -135,7 +136,7 @@ States:
   up           it carries messages
   broken       it carries no messages and is retried after a back-off
   failed       its retries are exhausted; see `quorate connection retry ID`
-  unknown      between shards: the sender's worker has not reported on it
+  unknown      the sender's worker has not reported on it (only for connections between shards)
 
 At most 10,000 connections between shards are listed.
 
@@ -147,8 +148,9 @@ Examples:
   quorate connection list --watch";
 
 const MATRIX_EXAMPLES: &str = "\
-A row is a sender and a column a receiver, of the 16 workers with most trouble. A dot means that
-no connection runs between the two. JSON output has one line for every link, with both ends.
+Each row is a sending worker, and each column is a receiving worker. The matrix shows at most 16
+workers, and prefers those whose links have the most problems. A dot means that no connection runs
+between the two workers. JSON output has one line for every link, with both ends.
 
 Examples:
   quorate connection matrix
@@ -162,15 +164,15 @@ Examples:
   quorate connection show 'pipeline/0->pipeline/1' --output json";
 
 const RETRY_EXAMPLES: &str = "\
-A connection stays failed until an owner reports it up, one of its partitions changes its owner,
-or you run this command. A connection that is connecting or up is left alone.
+A connection stays failed until an owner reports it up, one of its partitions changes its owner, or
+you run this command. The command does not change a connection that is connecting or up.
 
 Examples:
   quorate connection retry 'pipeline/0->pipeline/1'";
 
 const REPORT_EXAMPLES: &str = "\
-For scripts that stand in for a worker. A report for an older epoch than the connection's
-current one is ignored.
+This command is for scripts that act as a worker. A report is ignored if it names an epoch (a
+fencing token) that is older than the connection's current epoch.
 
 Examples:
   quorate connection report 'pipeline/0->pipeline/1' --up --session 0.7

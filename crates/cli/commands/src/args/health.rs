@@ -34,11 +34,12 @@ fn notice_kind(text: &str) -> Result<NoticeKind, String> {
 }
 
 const EVENTS_EXAMPLES: &str = "\
-Lists workers and coordinators that joined or left, partitions that changed their owner, changed
-networks and settings, operators' actions, and alerts: oldest first, with who caused them and why.
-Events are derived from the history of changes (settings history_*), and writes of keys do not
-displace them. A note on standard error says where they are cut. If you give several filters, an
-event must match all of them.
+Lists events, oldest first, with who caused them and why. There are events for workers and
+coordinators that join or leave, partitions that change their owner, changes of networks and
+settings, operators' actions, and alerts. Events are derived from the history of changes, so the
+settings history_* limit how long they are kept. Writes of keys do not push events out of the
+history. If older events are no longer available, a note on standard error says so. If you give
+several filters, an event must match all of them.
 
 Examples:
   quorate events
@@ -47,11 +48,10 @@ Examples:
   quorate events --from 120 --output json";
 
 pub(crate) const HEALTH_EXAMPLES: &str = "\
-The leader checks coordinators, workers, partitions, connections and pools; each coordinator
-checks its own disk. A problem that lasts raises an alert, and the alert is cleared when the
-problem is gone. Exit code 1 if an alert of severity critical is raised, 0 otherwise. The
-settings health_* hold the thresholds; `quorate events --type alert_raised,alert_cleared` lists
-past alerts.
+The leader checks coordinators, workers, partitions, connections and pools; each coordinator checks
+its own disk. A problem that persists raises an alert, and the alert is cleared when the problem is
+gone. Exit code 1 if an alert of severity critical is raised, 0 otherwise. The settings health_*
+hold the thresholds; `quorate events --type alert_raised,alert_cleared` lists past alerts.
 
 Examples:
   quorate health

@@ -18,18 +18,20 @@ pub(crate) struct History {
     /// Start at this revision [default: the oldest in the history]
     #[arg(long, value_name = "REV", value_parser = values::revision)]
     pub(crate) from: Option<Revision>,
-    /// Also show the keys below networks/, which networks and shard sets keep for themselves. JSON output always has them
+    /// Also show the keys below networks/, in which networks and shard sets store their internal
+    /// data. JSON output always includes these keys
     #[arg(long)]
     pub(crate) internal: bool,
 }
 
 const EXAMPLES: &str = "\
-Prints one line per revision, oldest first: the first change, the number of further changes, who
-made them and why. JSON output has all changes, in the format of `quorate watch`. The settings
-history_age_ms_max and history_bytes_max limit how far the history goes back; a note on standard
-error says where it is cut. The history of a partition outlives that of keys.
+Prints one line per revision, oldest first. The line shows the revision's first change, the number
+of further changes, who made them and why. JSON output has all changes, in the format of
+`quorate watch`. The settings history_age_ms_max and history_bytes_max limit how far the history
+goes back. If older changes are no longer available, a note on standard error says so. When the
+history is full, changes of partitions are kept longer than changes of keys.
 
-With KEY or --prefix, a deletion shows the deleted value. JSON output has it in full.
+With KEY or --prefix, a deletion shows the deleted value. JSON output has the whole value.
 
 Examples:
   quorate history greeting

@@ -43,13 +43,13 @@ pub(crate) struct EtcdSource {
     /// Client certificate for etcd
     #[arg(long, value_name = "FILE", requires = "etcd_key", requires = "etcd_ca")]
     pub(crate) etcd_cert: Option<PathBuf>,
-    /// Private key of that certificate
+    /// Private key of the certificate in --etcd-cert
     #[arg(long, value_name = "FILE", requires = "etcd_cert")]
     pub(crate) etcd_key: Option<PathBuf>,
     /// User of etcd who may read all keys
     #[arg(long, value_name = "NAME", requires = "password_file", value_parser = user)]
     pub(crate) user: Option<String>,
-    /// File with that user's password
+    /// File with the password of the user in --user
     #[arg(long, value_name = "FILE", requires = "user")]
     pub(crate) password_file: Option<PathBuf>,
 }
@@ -82,13 +82,13 @@ fn user(text: &str) -> Result<String, String> {
 
 const ETCD_EXAMPLES: &str = "\
 Stop everything that writes to etcd first. The command reads all keys at one revision and keeps
-their revisions and versions. It changes nothing in etcd. The file appears under its final name
-only after it was read back and compared with etcd. Then create a cluster from it:
+their revisions and versions. It changes nothing in etcd. The file appears under its final name only
+after it was read back and compared with etcd. Then create a cluster from the file with
 `quorate snapshot restore FILE --config node1.toml`.
 
 Exit code 1 if etcd changed during the copy. The file then lacks those changes.
 
-Not copied: keys with leases, past revisions, users and roles.
+The command does not copy keys with leases, past revisions, users or roles.
 
 Examples:
   quorate import etcd etcd.quorate --from http://10.0.0.1:2379

@@ -31,21 +31,21 @@ pub(crate) enum KvCommand {
         #[arg(value_name = "PREFIX", default_value = "", hide_default_value = true)]
         prefix: String,
     },
-    /// Write the keys of an export from Quorate, etcd or Consul
+    /// Import keys that were exported from Quorate, etcd or Consul
     Import(KvImport),
     /// Show which prefixes take the most space
     #[command(after_help = USAGE_EXAMPLES)]
     Usage {
-        /// Break down only this prefix [default: all keys]
+        /// Show only the space used by keys that begin with this prefix [default: all keys]
         #[arg(value_name = "PREFIX", default_value = "", hide_default_value = true)]
         prefix: String,
     },
 }
 
 const EXPORT_EXAMPLES: &str = "\
-All values are from one revision. A line has key and value (or key_base64 and
-value_base64), and expires_at_ms if the key has a TTL. Keys that are bound to a
-session or lease are left out.
+All values are from one revision. Each line has the fields key and value (or key_base64 and
+value_base64), and the field expires_at_ms if the key has a TTL. Keys that are bound to a session or
+lease are left out.
 
 Examples:
   quorate kv export config/ > config.jsonl";
@@ -54,22 +54,22 @@ Examples:
 #[derive(Debug, Args)]
 #[command(after_help = IMPORT_EXAMPLES)]
 pub(crate) struct KvImport {
-    /// The export; `-` reads standard input
+    /// File with the exported keys; `-` reads standard input
     #[arg(value_name = "FILE", default_value = "-")]
     pub(crate) file: PathBuf,
-    /// Also write the reserved keys of networks, locks and elections that are in use
+    /// Also import reserved keys (see below), even if their network, lock or election is in use
     #[arg(long)]
     pub(crate) overwrite_reserved: bool,
 }
 
 const IMPORT_EXAMPLES: &str = "\
-The whole file is parsed before anything is written. Existing keys are overwritten,
-others stay, and expired ones are skipped. Up to 500 keys and 1 MiB are written
-atomically; if a larger import is interrupted, run it again.
+The whole file is parsed before anything is written. Imported keys overwrite existing keys, and keys
+that are not in the file stay as they are. Keys in the file that have already expired are skipped.
+An import of up to 500 keys and 1 MiB is atomic. If a larger import is interrupted, run it again.
 
-Keys below networks/NAME/, lock/NAME/ and elections/NAME/ are reserved. They are
-skipped if the cluster has that network, or any key below that prefix.
-Keys with a lease of etcd are skipped, and Consul's flags are dropped.
+Keys below networks/NAME/, lock/NAME/ and elections/NAME/ are reserved. The import skips them if the
+cluster already has the network NAME, or already has any key below the same prefix. Keys that have
+an etcd lease are skipped too, and Consul's flags are dropped.
 
 Examples:
   quorate kv import config.jsonl
@@ -77,8 +77,8 @@ Examples:
   consul kv export config/ | quorate kv import";
 
 const USAGE_EXAMPLES: &str = "\
-Groups the keys by their next segment, and counts them as quotas do. It reads all
-their values.
+Groups the keys by the segment of their name that follows PREFIX, and shows the size of each group
+as a quota would count it. To do so, the command reads the values of all these keys.
 
 Examples:
   quorate kv usage
@@ -104,7 +104,7 @@ pub(crate) struct KvPut {
     /// Print the previous value, too
     #[arg(long)]
     pub(crate) previous: bool,
-    /// Delete the key after this time. Without it, the key loses any TTL that it had
+    /// Delete the key after this time. Without this option, the key loses any TTL that it had
     #[arg(long, value_name = "DURATION", value_parser = values::ttl)]
     pub(crate) ttl: Option<Duration>,
 }
@@ -173,7 +173,7 @@ pub(crate) struct KvList {
     /// List only keys that begin with this prefix [default: all keys]
     #[arg(value_name = "PREFIX", default_value = "", hide_default_value = true)]
     pub(crate) prefix: String,
-    /// Changes nothing, since the argument is always a prefix
+    /// This flag has no effect, because the argument is always a prefix
     #[arg(long = "prefix")]
     pub(crate) has_prefix_flag: bool,
     /// Maximum number of keys
@@ -208,7 +208,8 @@ pub(crate) struct KvDelete {
     /// The key
     #[arg(value_name = "KEY", group = "target")]
     pub(crate) key: Option<String>,
-    /// Delete every key that begins with this prefix, or with KEY; it must not be empty
+    /// Delete every key that begins with this prefix, or with KEY if the option has no value. The
+    /// prefix must not be empty
     #[arg(long, value_name = "PREFIX", group = "target")]
     #[expect(clippy::option_option, reason = "clap's type for an option whose value is optional")]
     pub(crate) prefix: Option<Option<String>>,
@@ -226,10 +227,12 @@ impl KvDelete {
 const DELETE_EXAMPLES: &str = "\
 Exit code 3 if KEY does not exist. A prefix that matches no key is not an error.
 
-The keys of held locks and existing networks stay. Exit code 1 if there were no others.
+Deleting a prefix or all keys skips the keys of held locks and of existing networks. Exit code 1 if
+only such keys matched.
 
 A prefix is deleted at one revision if it fits into one transaction (100,000 keys or 64 MiB by
-default). A larger one is deleted in several, in key order; if that is interrupted, run it again.
+default). A larger prefix is deleted in several transactions, in key order. If the command is
+interrupted, run it again.
 
 Examples:
   quorate kv delete greeting
@@ -247,13 +250,14 @@ pub(crate) struct KvTxn {
     /// Read the lines from a file
     #[arg(long, value_name = "FILE")]
     pub(crate) file: Option<PathBuf>,
-    /// Delete the keys that the transaction puts after this time
+    /// Give this TTL to every key that the transaction puts, so that the key is deleted after this
+    /// time
     #[arg(long, value_name = "DURATION", value_parser = values::ttl)]
     pub(crate) ttl: Option<Duration>,
 }
 
 const TXN_EXAMPLES: &str = r#"If every `if` line is true, the `then` lines run, otherwise the `else` lines. All changes get
-one revision.
+the same revision.
 
   if exists KEY            then put KEY VALUE         else put KEY VALUE
   if absent KEY            then get KEY               else get KEY
@@ -264,9 +268,9 @@ one revision.
   require partition ID epoch EPOCH     the same, with the epoch
   require session ID                   fail unless the session is alive
 
-Write `prefix KEY` instead of KEY for all keys that begin with KEY (not with `put`). Put text with
-spaces in double quotes; within them, \" \\ \n \t and \xHH are escapes. Empty lines and lines that
-begin with # are ignored.
+To address all keys that begin with KEY, write `prefix KEY` instead of KEY. This does not work with
+`put`. Put text with spaces in double quotes; within them, \" \\ \n \t and \xHH are escapes. Empty
+lines and lines that begin with # are ignored.
 
 Exit code 1, and nothing is changed, if a `require` line fails, or if an `if` line is false and
 there is no `else` line.

@@ -32,13 +32,13 @@ pub(crate) enum MemberCommand {
         #[command(flatten)]
         addresses: Addresses,
     },
-    /// Promote a learner that has caught up to a voter
+    /// Make a learner a voter, once it has caught up with the leader
     #[command(after_help = PROMOTE_EXAMPLES)]
     Promote {
         /// Id of the learner
         #[arg(value_name = "ID", value_parser = member_id())]
         id: u64,
-        /// Wait until it has caught up, for 10 minutes unless --timeout is given
+        /// Wait until the learner has caught up, for at most --timeout (10 minutes by default)
         #[arg(long)]
         wait: bool,
     },
@@ -48,8 +48,8 @@ pub(crate) enum MemberCommand {
         /// Id of the coordinator
         #[arg(value_name = "ID", value_parser = member_id())]
         id: u64,
-        /// Remove it even if too few of the remaining voters are reachable to form a quorum; the
-        /// cluster then accepts no writes until enough of them are back
+        /// Remove the coordinator even if too few of the remaining voters are reachable to form a
+        /// quorum; the cluster then accepts no writes until enough of them are back
         #[arg(long)]
         force: bool,
     },
@@ -75,10 +75,10 @@ pub(crate) enum MemberCommand {
 /// Where a coordinator is reached.
 #[derive(Debug, Args)]
 pub(crate) struct Addresses {
-    /// Address at which other coordinators reach it
+    /// Address at which other coordinators reach the new coordinator
     #[arg(long, value_name = "HOST:PORT", value_parser = values::endpoint)]
     pub(crate) peer: String,
-    /// Address at which clients reach it
+    /// Address at which clients reach the new coordinator
     #[arg(long, value_name = "HOST:PORT", value_parser = values::endpoint)]
     pub(crate) client: String,
 }
@@ -107,11 +107,11 @@ pub(crate) struct Rejoin {
     /// Configuration file of the coordinator that lost its data
     #[arg(long, value_name = "FILE", env = "QUORATE_CONFIG", hide_env_values = true)]
     pub(crate) config: PathBuf,
-    /// Its data directory; overrides node.data_dir of the file
+    /// Data directory of that coordinator; overrides node.data_dir of the configuration file
     #[arg(long, value_name = "DIR", env = "QUORATE_DATA_DIR", hide_env_values = true)]
     pub(crate) data_dir: Option<PathBuf>,
     /// Remove the lost coordinator even if too few of the remaining voters are reachable to form a
-    /// quorum. With seeds: set the data aside even if no quorum responds
+    /// quorum. In a cluster with seeds, move the old data aside even if no quorum responds
     #[arg(long)]
     pub(crate) force: bool,
 }
@@ -134,7 +134,7 @@ Examples:
 const ADD_EXAMPLES: &str = "\
 Start the new coordinator with a configuration file that has node.id = ID and, instead of
 cluster.initial_members, cluster.join = [\"HOST:PORT\", ...] with the peer addresses of some
-coordinators. `quorate member promote ID` gives it a vote.
+coordinators. `quorate member promote ID` then makes the new coordinator a voter.
 
 A coordinator with cluster.seeds needs neither command: it joins when it starts.
 
@@ -151,8 +151,8 @@ Examples:
 
 const REMOVE_EXAMPLES: &str = "\
 If the coordinator is the leader, it transfers leadership first. The removed coordinator stops
-automatically. With cluster.seeds, its next start joins as a new coordinator; `member shrink`
-prevents that.
+automatically. If it is configured with cluster.seeds and is started again, it joins as a new
+coordinator. To prevent that, use `member shrink` instead.
 
 Examples:
   quorate member remove 4
@@ -160,8 +160,9 @@ Examples:
 
 const SHRINK_EXAMPLES: &str = "\
 The coordinators may be running or stopped. They are removed one at a time, and a removal that would
-leave no quorum is refused. The other coordinators need no restart. A removed coordinator stops; if
-it is started again, it waits and is never ready. To let it join again, empty its data directory.
+leave no quorum is refused. The other coordinators need no restart. A removed coordinator stops. If
+it is started again, it waits without joining, and never reports that it is ready. To let it join
+again, empty its data directory.
 
 If the command is interrupted, run it again.
 
@@ -178,19 +179,20 @@ Examples:
   quorate member replace 3 7 --peer 10.0.0.4:7203 --client 10.0.0.4:7103";
 
 const REJOIN_EXAMPLES: &str = "\
-Run it on the machine whose data was lost, while its coordinator is stopped. It removes the lost
-coordinator from the cluster, moves the old data to the subdirectory removed-N (nothing is deleted),
-and adds a new coordinator at the same addresses. The configuration file stays as it is: the new id
-is written to the data directory.
+Run this command on the machine whose data was lost, while that machine's coordinator is stopped.
+The command removes the lost coordinator from the cluster, moves the old data to the subdirectory
+removed-N (nothing is deleted), and adds a new coordinator at the same addresses. The configuration
+file stays as it is: the new id is written to the data directory.
 
-Start the coordinator when the command tells you to. The command waits until it has caught up
-(at most for --timeout, default 10m) and gives it a vote. If the command is interrupted, run it
-again: it continues where it stopped.
+Start the coordinator when the command tells you to. The command waits until the coordinator has
+caught up (at most for --timeout, default 10m), and then makes it a voter. If the command is
+interrupted, run it again: it continues where it stopped.
 
-Without --endpoints, it asks the other coordinators in the configuration file.
+Without --endpoints, the command contacts the other coordinators that are listed in the
+configuration file.
 
-With cluster.seeds, it only checks that the others have a quorum, moves the old data, and returns.
-The coordinator then joins when it starts.
+With cluster.seeds, the command only checks that the other coordinators have a quorum, moves the old
+data, and returns. The coordinator then joins when it starts.
 
 Examples:
   quorate member rejoin --config /etc/quorate/node3.toml

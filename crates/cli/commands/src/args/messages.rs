@@ -23,8 +23,8 @@ pub(crate) struct NetworkSend {
     /// Each line begins with the message's key and a tab. Messages with equal keys stay in order
     #[arg(long)]
     pub(crate) keyed: bool,
-    /// Print the response to each message instead of a count; a message without one prints an empty
-    /// line
+    /// Print the response to each message instead of a count of the messages. For a message without
+    /// a response, print an empty line
     #[arg(long)]
     pub(crate) answers: bool,
 }
@@ -59,22 +59,24 @@ pub(crate) struct NetworkFailed {
     /// Name of the network
     #[arg(value_name = "NETWORK", value_parser = values::name)]
     pub(crate) network: Name,
-    /// Only messages that failed at this process
+    /// Select only the messages that failed at this process
     #[arg(long, value_name = "PROCESS", value_parser = values::name)]
     pub(crate) process: Option<Name>,
-    /// Resend them in order to the process where they failed; those that fail again stay
+    /// Resend the failed messages, in their order, to the process where they failed. Messages that
+    /// fail again stay in the dead-letter queue
     #[arg(long, conflicts_with = "drop")]
     pub(crate) retry: bool,
-    /// Resend them to this process instead, such as after a rename
+    /// Resend the messages to this process instead, for example after you have renamed their
+    /// process
     #[arg(long, value_name = "PROCESS", value_parser = values::name, requires_all = ["retry", "process"])]
     pub(crate) to: Option<Name>,
-    /// Delete them
+    /// Delete the failed messages
     #[arg(long)]
     pub(crate) drop: bool,
 }
 
 const SEND_EXAMPLES: &str = "\
-Returns when every message and all its downstream messages are processed. Exit code 1 if any
+Returns when every message and all its downstream messages are processed. Exit code 1 if any message
 failed. Messages that are in flight when this command is killed may be lost.
 
 Examples:
@@ -90,8 +92,8 @@ Examples:
   quorate network request orders check 17 --timeout 30s";
 
 const FAILED_EXAMPLES: &str = "\
-A message fails when a process rejects it, or crashes on it several times. It then goes to the
-dead-letter queue, which keeps up to 1,000 for each process.
+A message fails when a process rejects it, or crashes on it several times. The message then goes to
+the dead-letter queue, which keeps up to 1,000 messages for each process.
 
 Examples:
   quorate network failed orders

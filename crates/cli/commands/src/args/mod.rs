@@ -141,11 +141,13 @@ pub(crate) struct Global {
     )]
     pub(crate) endpoints: Vec<String>,
 
-    /// Output format: aligned columns, one JSON object per line, or for `network get` a network file
+    /// Output format: `table` prints aligned columns, and `json` prints one JSON object per line.
+    /// `toml` prints a network file, and is only for `network get`
     #[arg(short, long, global = true, value_enum, default_value_t = Format::Table, value_name = "FORMAT")]
     pub(crate) output: Format,
 
-    /// Show every column and long text on one line; otherwise tables fit 80 characters
+    /// Show all columns, and keep long text on one line. Without this option, tables are made to
+    /// fit into 80 characters
     #[arg(long, global = true)]
     pub(crate) wide: bool,
 
@@ -168,9 +170,9 @@ pub(crate) struct Global {
     )]
     pub(crate) label: String,
 
-    /// Retry a change whose response was lost, without applying it twice; uses a session, which
-    /// takes two more revisions. Without this option, a lost response ends the command with exit
-    /// code 5
+    /// Retry a change whose response was lost, without applying it twice. For this, the command
+    /// opens and closes a session, which uses two more revisions. Without this option, a lost
+    /// response ends the command with exit code 5
     #[arg(long, global = true)]
     pub(crate) exactly_once: bool,
 
@@ -256,7 +258,7 @@ pub(crate) enum Command {
     /// List and change the quotas of the store, prefixes and networks
     #[command(subcommand)]
     Quota(QuotaCommand),
-    /// Stop or resume all moves of partitions that are not necessary
+    /// Pause or resume automatic balancing, scaling and splitting
     #[command(after_help = settings::MAINTENANCE_EXAMPLES)]
     Maintenance {
         /// Whether maintenance mode is on
@@ -265,7 +267,7 @@ pub(crate) enum Command {
     /// Save, inspect and restore backups
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
-    /// Make a stopped survivor a new cluster after quorum loss
+    /// Make a new cluster from one coordinator after quorum loss
     Recover(Recover),
     /// Choose which of two rival clusters continues
     Choose(Choose),

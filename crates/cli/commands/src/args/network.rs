@@ -62,7 +62,7 @@ pub(crate) enum NetworkCommand {
         /// Name of the network
         #[arg(value_name = "NAME", value_parser = values::name)]
         name: Name,
-        /// Print once [default: on a terminal it is kept up to date until Ctrl-C]
+        /// Print the table once [default: on a terminal, the table is kept up to date until Ctrl-C]
         #[arg(long)]
         once: bool,
     },
@@ -72,7 +72,7 @@ pub(crate) enum NetworkCommand {
     Request(NetworkRequest),
     /// List, retry or drop failed messages (the dead-letter queue)
     Failed(NetworkFailed),
-    /// Hold the sources, timers and callers of a network, and wait until no message is in flight
+    /// Pause the sources, timers and callers of a network, and wait until no message is in flight
     #[command(after_help = PAUSE_EXAMPLES)]
     Pause {
         /// Name of the network
@@ -88,7 +88,7 @@ pub(crate) enum NetworkCommand {
     },
     /// Make a source read its input again, from the beginning or from an offset
     Rewind(NetworkRewind),
-    /// Delete the state of processes, so that they start from zero
+    /// Delete the state of processes, so that they start with empty state
     Reset(NetworkReset),
     /// Rename a process and keep its state
     Rename(NetworkRename),
@@ -134,8 +134,9 @@ pub(crate) struct NetworkApply {
     /// What is applied.
     #[command(flatten)]
     pub(crate) file: NetworkFile,
-    /// Apply even if that strands saved state or an offset, and do not wait for the messages in flight: saved
-    /// state may count them twice, unless the network is paused
+    /// Apply the file even if saved state or a source's offset would be left without its process.
+    /// Also do not wait for the messages in flight, so saved state may count those messages twice,
+    /// unless the network is paused
     #[arg(long)]
     pub(crate) force: bool,
 }
@@ -204,8 +205,9 @@ Examples:
   quorate network graph pipeline --dot | dot -Tpdf > pipeline.pdf";
 
 const PAUSE_EXAMPLES: &str = "\
-Senders wait, and an HTTP source does not listen. The pause outlasts restarts of workers and
-coordinators. A paused network can be changed, rewound and reset.
+While the network is paused, programs that send to it wait, and its HTTP sources do not listen. The
+network stays paused through restarts of workers and coordinators. A paused network can be changed,
+rewound and reset.
 
 Examples:
   quorate network pause words";
@@ -215,23 +217,24 @@ Examples:
   quorate network resume words";
 
 const APPLY_EXAMPLES: &str = "\
-If the change affects messages in flight, the cluster holds the sources until those messages are
-finished, and then switches. It completes that even if this command is interrupted. To cancel it,
-apply the former file.
+If the change affects messages in flight, the cluster pauses the sources until those messages are
+finished, and then switches to the new definition. The cluster completes the change even if this
+command is interrupted. To cancel a pending change, apply the former file.
 
-Exit code 1 if the change would strand saved state or a source's offset, as a new id for a process
-does; use `network rename` for that. Without --name, also if an unrelated network has the file's name.
+Exit code 1 if the change would leave saved state or a source's offset without its process. That
+happens if you give a process a new id, so use `network rename` to change an id. Without --name, the
+exit code is also 1 if an unrelated network has the same name as the file.
 
-The network, its partitions and their connections are created or updated together, at one
-revision. Applying an unchanged file changes nothing. A changed file increases the network's
-generation, and processes stay in their partitions where possible.
+The network, its partitions and their connections are created or updated together, at one revision.
+Applying an unchanged file changes nothing. A changed file increases the network's generation (its
+version number), and processes stay in their partitions where possible.
 
 Examples:
   quorate network apply config/networks/clickstream.toml
   quorate network apply config/networks/survey.json --name survey --partitions 8";
 
 const GET_EXAMPLES: &str = "\
-With --output toml it prints a file that `network apply` takes.
+With --output toml, the command prints a network file that you can pass to `network apply`.
 
 Examples:
   quorate network get pipeline
@@ -245,28 +248,29 @@ Examples:
   quorate network list --watch";
 
 const RESIZE_EXAMPLES: &str = "\
-Every running worker must have the option `resizable`. A resize cannot be undone. It goes on if this
-command is interrupted; run it again to wait. `quorate shards resize NAME COUNT` does the same, and
-has --dry-run.
+Every running worker must have the option `resizable`. A resize cannot be undone. The resize
+continues if this command is interrupted. Run the command again to wait for the resize to finish.
+`quorate shards resize NAME COUNT` does the same, and has --dry-run.
 
 Examples:
   quorate network resize carts 128";
 
 const TOP_EXAMPLES: &str = "\
-BUSY is a process's utilization, over all its instances. WAITING counts its queued messages;
-UNFINISHED counts those it sent that are still in flight, and OLDEST is the age of the oldest.
-WINDOW is the used share of the limit on in-flight messages to another partition. A process that
-WAITS FOR another is under backpressure: it starts no message until that one accepts more. The
-bottleneck is at the end of such a chain, or where BUSY is near 100%.
+BUSY is a process's utilization, over all its instances. WAITING counts the messages in the
+process's queue. UNFINISHED counts the messages that the process has sent and that are still in
+flight, and OLDEST is the age of the oldest of them. The number of messages in flight to another
+partition is limited, and WINDOW shows how much of that limit is used. A process that WAITS FOR
+another is under backpressure: it starts no message until the other process accepts more. The
+bottleneck is the last process in a chain of such waits, or a process whose BUSY is near 100%.
 
 Examples:
   quorate network top orders
   quorate network top orders --once --output json";
 
 const SCALE_EXAMPLES: &str = "\
-The leader does this automatically every scale_interval_ms (autoscaling). This command does it
-immediately, even in maintenance mode, and does not wait until a load has been low for
-scale_down_stabilisation_ms. Processes with a fixed parallelism are not listed.
+The leader scales processes automatically, at the interval in the setting scale_interval_ms. This
+command scales them immediately, even in maintenance mode, and does not wait until a load has been
+low for scale_down_stabilisation_ms. Processes with a fixed parallelism are not listed.
 
 Examples:
   quorate network scale pipeline --dry-run
@@ -292,7 +296,7 @@ pub(crate) enum PartitionCommand {
         #[command(flatten)]
         follow: Follow,
     },
-    /// Show why a partition is on its worker, and compare the other workers
+    /// Show why a partition is on its worker, and how the other workers compare as owners
     #[command(after_help = EXPLAIN_PARTITION_EXAMPLES)]
     Explain {
         /// Partition, such as net/0 or ingest/acme
@@ -339,7 +343,8 @@ pub(crate) enum PartitionCommand {
         #[arg(long, value_name = "NAME", value_parser = values::name)]
         network: Option<Name>,
     },
-    /// End the waits of partitions now, forget their failures, and free their places in the gate
+    /// End the holds (waits) of partitions now, forget their failures, and let the moves that are
+    /// queued behind them begin
     #[command(after_help = RESUME_PARTITION_EXAMPLES)]
     Resume {
         /// Partitions, such as net/0 or ingest/acme
@@ -376,8 +381,8 @@ const PIN_EXAMPLES: &str = "\
 A pin ends with `partition unpin`, or with a `partition move` to another worker. Rejected if the
 worker has no room for the partitions.
 
-With --alone, the worker gets no other partitions until the pin ends. Those that it has move away
-as soon as other workers have room for them.
+With --alone, the worker gets no other partitions until the pin ends. The worker's other partitions
+move away as soon as other workers have room for them.
 
 Examples:
   quorate partition pin pipeline/0 --to w1
@@ -393,15 +398,16 @@ Examples:
   quorate partition holds --network pipeline --output json";
 
 const RESUME_PARTITION_EXAMPLES: &str = "\
-The cluster also forgets their crashes and their former owners. Pins stay.
+The cluster also forgets the former owners of these partitions, and how often those owners crashed.
+A pinned partition stays pinned.
 
 Examples:
   quorate partition resume pipeline/0 --reason 'the fix is deployed'";
 
 const SPLIT_EXAMPLES: &str = "\
-The network's strategy distributes the partition's processes and respects the network's
-constraints. The part with the highest load keeps the partition's number; the others get new
-numbers and are granted to workers. Other partitions do not change. The owner stops the
+The network's partitioning strategy divides the partition's processes into parts, within the
+network's constraints. The part with the highest load keeps the partition's number. The other parts
+get new numbers and are assigned to workers. Other partitions do not change. The owner stops the
 processes that left its partition.
 
 Examples:
@@ -409,36 +415,40 @@ Examples:
   quorate partition split pipeline/0 --into 3 --reason 'grew too large'";
 
 const MERGE_EXAMPLES: &str = "\
-The partition with the lowest number gets all processes. Other partitions keep their numbers.
-Rejected if the network's constraints keep some of the processes apart.
+The partition with the lowest number gets all processes. Other partitions keep their numbers. The
+merge is rejected if the network's constraints forbid some of the processes to share a partition.
 
 Examples:
   quorate partition merge pipeline/1 pipeline/3 --dry-run
   quorate partition merge pipeline/2 pipeline/3 --output json";
 
 const EXPLAIN_PARTITION_EXAMPLES: &str = "\
-The first line gives the reason. The other workers of the partition's set or network follow.
+The first line says why the partition is where it is. The following lines compare the other workers
+of the partition's set or network.
 
-A worker's load is a share of its fair share, as in `worker list`. Traffic is the sum of bytes per
-second times distance: 0 within a worker, 1 between workers, 2 between racks, 3 between zones (the
-workers' labels `rack` and `zone`).
+A worker's load is shown as a percentage of its fair share, as in `worker list`. To compute the
+traffic, the bytes per second of each connection are multiplied by the distance between its ends,
+and the results are added up. The distance is 0 within a worker, 1 between workers, 2 between racks,
+and 3 between zones. Racks and zones come from the workers' labels `rack` and `zone`.
 
 Examples:
   quorate partition explain pipeline/0
   quorate partition explain pipeline/0 --not-on w2";
 
 const MOVE_EXAMPLES: &str = "\
-Each owner is asked to release its partition, and the partition is granted to the new worker
-when the owner has released it. The command returns before that: `quorate partition list
---watch` shows the progress. Rejected if the named worker, or every other worker, has no room.
+Each owner is asked to release its partition, and the partition is granted to the new worker when
+the owner has released it. The command returns before that: `quorate partition list --watch` shows
+the progress. The move is rejected if the worker in --to has no room, or, without --to, if no other
+worker has room.
 
 Examples:
   quorate partition move pipeline/0
   quorate partition move pipeline/0 pipeline/1 --to w2";
 
 const PARTITION_EXAMPLES: &str = "\
-A partition that is loading, has failed, or has had an error shows that in or below its row.
-OBSERVED is the load that its owner has reported; that of a shard is in its set's own unit.
+If a partition is loading, has failed, or has had an error, the table says so in or below the
+partition's row. OBSERVED is the load that the partition's owner has reported. For a shard, that
+load is in whichever unit the workers of the set report.
 
 Examples:
   quorate partition list

@@ -17,7 +17,8 @@ pub(crate) enum LogFormat {
 #[command(next_help_heading = "Logging")]
 pub(crate) struct Logging {
     /// Log level (error, warn, info, debug, trace), or levels by module, such as
-    /// info,quorate_node=debug. Openraft logs only errors unless you name it
+    /// info,quorate_node=debug. The Raft library, openraft, logs only errors unless the filter
+    /// names it
     #[arg(long, value_name = "FILTER", env = "RUST_LOG", hide_env_values = true)]
     pub(crate) log: Option<String>,
     /// Log format: human-readable lines, or one JSON object per line
@@ -29,8 +30,8 @@ pub(crate) struct Logging {
 #[derive(Debug, Args)]
 #[command(after_help = DEV_EXAMPLES)]
 pub(crate) struct Dev {
-    /// Data directory, which is kept. Without it, the data is in a temporary one that is removed at
-    /// the end
+    /// Directory for the data, which is kept when the cluster stops. Without this option, the data
+    /// is in a temporary directory that is removed at the end
     #[arg(long, value_name = "DIR", env = "QUORATE_DEV_DIR", hide_env_values = true)]
     pub(crate) dir: Option<PathBuf>,
     /// Coordinator N (1 to 3) uses the ports PORT+N for clients, PORT+100+N for peers and PORT+200+N
@@ -40,7 +41,7 @@ pub(crate) struct Dev {
     /// Run each coordinator in its own process, so that you can kill one
     #[arg(long)]
     pub(crate) processes: bool,
-    /// Start this many workers, too, each in its own process, with a demo
+    /// Also start this many workers that run a demo, each in its own process
     #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true,
         value_parser = clap::value_parser!(u16).range(..=64))]
     pub(crate) workers: u16,
@@ -121,25 +122,26 @@ pub(crate) enum ConfigCommand {
     /// Print a configuration file with every field, its default and a comment
     #[command(after_help = DEFAULT_EXAMPLES)]
     Default {
-        /// Print only what three machines need
+        /// Print only the fields that a cluster on three machines needs
         #[arg(long)]
         minimal: bool,
     },
 }
 
 const CHECK_EXAMPLES: &str = "\
-Applies environment variables such as QUORATE_DATA_DIR, as `serve` does. Lists all
-errors of a file; exit code 2 if there are any. Files that are given together are also
-checked against each other, for example for a duplicate node.id.
+Applies environment variables such as QUORATE_DATA_DIR, as `serve` does. Lists all errors in each
+file. The exit code is 2 if there are any errors. Files that are given together are also checked
+against each other, for example for a duplicate node.id.
 
 Examples:
   quorate config check config/node1.toml
   quorate config check config/node1.toml config/node2.toml config/node3.toml --output json";
 
 const DEFAULT_EXAMPLES: &str = "\
-The full file is for the first of three coordinators on one machine. The minimal one is for three
-machines, and is the same on each: replace the seeds with their addresses. It uses TLS, with the
-files that `quorate certificate init --coordinators HOST,...` creates.
+The full file is for the first of three coordinators on one machine. The minimal file is for three
+machines, and is the same on each machine. Replace its seeds with the addresses of your machines.
+The minimal file uses TLS, with the files that `quorate certificate init --coordinators HOST,...`
+creates.
 
 Examples:
   quorate config default --minimal > node.toml

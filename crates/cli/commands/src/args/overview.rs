@@ -50,7 +50,8 @@ Examples:
   quorate kv put greeting hello        write a key
 
 Exit codes: 0 success, 1 rejected, 2 wrong usage, 3 not found, 4 unavailable
-(nothing was changed), 5 outcome unknown (it may have been), 6 lock lost.
+(nothing was changed), 5 outcome unknown (a change may have been applied),
+6 lock lost.
 ";
 
 /// Replaces the help of the top command. The descriptions are those of its subcommands.

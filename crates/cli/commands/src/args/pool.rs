@@ -19,7 +19,7 @@ pub(crate) enum PoolCommand {
     Set(PoolSet),
     /// Wait for resources of a pool, and run a command while they are granted
     Run(PoolRun),
-    /// List pools with their capacity and what is granted
+    /// List pools with their capacity and the granted amounts
     #[command(after_help = LIST_EXAMPLES)]
     List(Follow),
     /// Delete a pool; it must have no allocations, and no network may use it
@@ -41,8 +41,8 @@ pub(crate) struct PoolCreate {
     /// Name of the pool
     #[arg(value_name = "NAME", value_parser = values::name)]
     pub(crate) name: Name,
-    /// Total resources: cpu in cores, memory in bytes or as 64GiB, others as whole numbers or as
-    /// lists of units, such as `gpu=[0,1]`
+    /// Total resources of the pool. Give cpu in cores, and memory in bytes or with a unit, such as
+    /// 64GiB. Give other resources as whole numbers or as lists of named units, such as `gpu=[0,1]`
     #[arg(long, value_name = "RESOURCE=AMOUNT,...", value_parser = capacity)]
     capacity: PoolChange,
     /// Tenant that shares the pool; repeat the option for each tenant. Format (only NAME is
@@ -52,12 +52,13 @@ pub(crate) struct PoolCreate {
     /// Grace period: how long a client may keep an allocation after the leader has revoked it
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = values::duration)]
     grace: Duration,
-    /// Reserve freed resources for any request that has waited this long. Even with `never`, they
-    /// are reserved after 30s for a request whose client holds it open, as `pool run` does
-    /// [default: 30s]
+    /// Once a request has waited this long, reserve freed resources for it, so that smaller
+    /// requests cannot overtake it forever. The value `never` applies only to requests from
+    /// `allocation request`: other requests, such as those of `pool run`, still get a reservation
+    /// after 30s [default: 30s]
     #[arg(long, value_name = "DURATION", value_parser = millis_or_never)]
     starving_after: Option<u64>,
-    /// End an allocation after this time without reported use [default: never]
+    /// End an allocation if its holder has not reported it as in use for this long [default: never]
     #[arg(long, value_name = "DURATION", value_parser = millis_or_never)]
     idle_timeout: Option<u64>,
 }
@@ -70,11 +71,13 @@ pub(crate) struct PoolSet {
     /// Name of the pool
     #[arg(value_name = "NAME", value_parser = values::name)]
     pub(crate) name: Name,
-    /// New capacity of these resources, or their units; 0 removes a resource
+    /// New capacity of these resources, each as an amount or as a list of named units. An amount of
+    /// 0 removes the resource
     #[arg(long, group = "change", value_name = "RESOURCE=AMOUNT,...", value_parser = capacity)]
     capacity: Option<PoolChange>,
     /// Tenant to add or change, with the settings to change: 'NAME weight=2 guarantee=cpu=4
-    /// limit=cpu=8 priority=1'. guarantee=cpu=0 and limit=cpu=none remove those
+    /// limit=cpu=8 priority=1'. To remove a guarantee, write guarantee=cpu=0. To remove a limit,
+    /// write limit=cpu=none
     #[arg(long, group = "change", value_name = "TENANT", value_parser = tenant)]
     tenant: Vec<(Name, TenantChange)>,
     /// Tenant to remove; it must have no allocations, and no network may name it
@@ -83,11 +86,14 @@ pub(crate) struct PoolSet {
     /// Grace period: how long a client may keep an allocation after the leader has revoked it
     #[arg(long, group = "change", value_name = "DURATION", value_parser = values::duration)]
     grace: Option<Duration>,
-    /// Reserve freed resources for any request that has waited this long. Even with `never`, they
-    /// are reserved after 30s for a request whose client holds it open, as `pool run` does
+    /// Once a request has waited this long, reserve freed resources for it, so that smaller
+    /// requests cannot overtake it forever. The value `never` applies only to requests from
+    /// `allocation request`: other requests, such as those of `pool run`, still get a reservation
+    /// after 30s
     #[arg(long, group = "change", value_name = "DURATION", value_parser = millis_or_never)]
     starving_after: Option<u64>,
-    /// End an allocation after this time without reported use, or `never`
+    /// End an allocation if its holder has not reported it as in use for this long. `never` turns
+    /// this off
     #[arg(long, group = "change", value_name = "DURATION", value_parser = millis_or_never)]
     idle_timeout: Option<u64>,
 }
@@ -102,10 +108,11 @@ pub(crate) struct PoolRun {
     /// Name of the pool
     #[arg(value_name = "POOL", value_parser = values::name)]
     pub(crate) pool: Name,
-    /// Amount: cpu in cores, memory in bytes or as 4GiB, others as whole numbers
+    /// Resources to request. Give cpu in cores, memory in bytes or with a unit, such as 4GiB, and
+    /// other resources as whole numbers
     #[arg(long, value_name = "RESOURCE=AMOUNT,...", value_parser = values::resources)]
     pub(crate) amount: Resources,
-    /// Tenant that the allocation is charged to; a pool without tenants needs none
+    /// Tenant that the allocation is charged to. Omit this option if the pool has no tenants
     #[arg(long, value_name = "NAME", value_parser = values::name)]
     pub(crate) tenant: Option<Name>,
     /// Priority among the requests of the same tenant; higher numbers go first
@@ -114,11 +121,13 @@ pub(crate) struct PoolRun {
     /// Session TTL: how long the allocation stays held if this process or its machine dies
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = values::duration)]
     pub(crate) ttl: Duration,
-    /// Maximum time to wait for the allocation and for the cluster; with 0, it is granted only if
-    /// it fits now. Within a guarantee, even such a request starts a preemption [default: no limit]
+    /// Maximum time to wait for the allocation and for the cluster to be reachable. With 0, the
+    /// allocation is granted only if the resources are free now. If the request is within its
+    /// tenant's guarantee, the pool starts to preempt other jobs even with 0 [default: no limit]
     #[arg(long, value_name = "DURATION", value_parser = values::wait)]
     pub(crate) wait: Option<Duration>,
-    /// If the command ends normally, leave the processes that it has detached running, without the allocation
+    /// If the command ends normally, do not stop the background processes (daemons) that it has
+    /// detached. They keep running without the allocation
     #[arg(long)]
     pub(crate) keep_daemons: bool,
     /// Command to run, with its arguments
@@ -255,10 +264,11 @@ pub(crate) enum AllocationCommand {
         /// Allocation, such as batch/17
         #[arg(value_name = "ID", value_parser = allocation)]
         id: AllocationId,
-        /// Release the allocation only if its grant has this fencing token; required for a granted raw request
+        /// Release the allocation only if its grant has this fencing token. This option is required
+        /// for a granted allocation that was made with `allocation request`
         #[arg(long, value_name = "TOKEN")]
         token: Option<i64>,
-        /// The same, with the epoch that JSON output has
+        /// Like --token, but takes the fencing token as an epoch, as JSON output shows it
         #[arg(long, value_name = "EPOCH", value_parser = epoch, conflicts_with = "token")]
         epoch: Option<Epoch>,
     },
@@ -279,7 +289,8 @@ pub(crate) struct AllocationRequest {
     /// Tenant that the allocation is charged to
     #[arg(long, value_name = "NAME", value_parser = values::name)]
     pub(crate) tenant: Name,
-    /// Amount: cpu in cores, memory in bytes or as 4GiB, others as whole numbers
+    /// Resources to request. Give cpu in cores, memory in bytes or with a unit, such as 4GiB, and
+    /// other resources as whole numbers
     #[arg(long, value_name = "RESOURCE=AMOUNT,...", value_parser = values::resources)]
     pub(crate) amount: Resources,
     /// Priority among the allocations of the same tenant; higher numbers go first
@@ -342,12 +353,12 @@ fn epoch(text: &str) -> Result<Epoch, String> {
 }
 
 const CREATE_EXAMPLES: &str = "\
-Tenants share the pool by weight. A tenant gets its guarantee first, even if the leader has to
-revoke allocations of others, and never more than its limit. Tenants with a higher priority are
-served first.
+Tenants share the pool in proportion to their weights. A tenant gets its guaranteed amount first,
+even if the leader has to revoke allocations of other tenants. A tenant never gets more than its
+limit. Tenants with a higher priority are served first.
 
-A pool without tenants is a counting semaphore. To change an existing pool, use `pool set`: this
-command resets what it does not name.
+A pool without tenants is a counting semaphore. To change an existing pool, use `pool set`, because
+`pool create` fails if the pool exists with other settings.
 
 Examples:
   quorate pool create connections --capacity slot=20
@@ -357,8 +368,9 @@ Examples:
       --tenant 'train guarantee=gpu=2' --tenant 'try limit=gpu=1'";
 
 const SET_EXAMPLES: &str = "\
-A busy pool can shrink: nothing is revoked for that, and nothing is granted above the new capacity
-or limit. A unit that is no longer listed is not granted again.
+You can lower a capacity or a limit while the pool is in use. Existing allocations are not revoked,
+but nothing more is granted above the new capacity or limit. A named unit that you remove from the
+list is not granted again.
 
 Examples:
   quorate pool set gpus --capacity 'gpu=[0,1,3]'
@@ -366,25 +378,26 @@ Examples:
   quorate pool set batch --grace 2m --starving-after never";
 
 const RUN_EXAMPLES: &str = "\
-Waits for the resources and says why, runs the command in its own process group, and releases the
-allocation when the command ends. A request that can never be granted fails immediately.
+Waits for the resources, and prints why it has to wait. Then it runs the command in its own process
+group, and releases the allocation when the command ends. A request that can never be granted fails
+immediately.
 
 If the allocation is revoked, the command and all its descendants get SIGTERM, and SIGKILL at the
-end of the pool's grace period. Nobody else is granted its resources until they have all exited.
-Signals, an unreachable cluster, the death of this process and processes that the command leaves
-running are handled as under the command `lock`. In a pool with an idle timeout, a job is idle while
-none of its processes consumes CPU time.
+end of the pool's grace period. Nobody else is granted the allocation's resources until all these
+processes have exited. `pool run` behaves like `lock` when it gets a signal, when it cannot reach
+the cluster, when it is killed, and when the command leaves processes running. In a pool with an
+idle timeout, a job is idle while none of its processes consumes CPU time.
 
 Exit code: that of the command (128 + N if signal N ended it); 1 if nothing was granted; 2 if the
 command cannot be started; 3 if the pool or tenant is unknown; 6 if the allocation was revoked or
-lost while the command ran, whatever the command's own code, and even if the revocation was
-cancelled.
+lost while the command ran. The code 6 replaces the command's own exit code, even if the revocation
+was cancelled later.
 
 Environment variables of the command:
   QUORATE_UNITS_GPU      the granted units of the resource gpu, such as 0,1, if the pool names them
   CUDA_VISIBLE_DEVICES   the same, so that CUDA programs see only these GPUs
   QUORATE_GRANT_TOKEN    fencing token: an integer above that of every earlier holder of its resources
-  QUORATE_GRANT_EPOCH    the same as a pair, such as 0.12, which does not compare as a number
+  QUORATE_GRANT_EPOCH    the fencing token in two parts, such as 0.12; do not compare it as a number
   QUORATE_GRANT_ID       id of the allocation
   QUORATE_GRANT_SESSION  session that holds the allocation
 
@@ -410,9 +423,9 @@ Examples:
 
 const REQUEST_EXAMPLES: &str = "\
 The allocation waits until the whole amount can be granted. The command returns before that:
-`quorate allocation list --watch` shows when it is granted. The allocation ends with its session
-or partition. If it is revoked, release it within the pool's grace period, or its session is evicted.
-To wait for an allocation and use it, see `pool run`.
+`quorate allocation list --watch` shows when it is granted. The allocation ends with its session or
+partition. If the allocation is revoked, release it within the pool's grace period. Otherwise the
+cluster evicts the holder's session. To wait for an allocation and use it, see `pool run`.
 
 Examples:
   quorate allocation request batch --tenant reports --amount cpu=2,memory=4GiB --session 0.17
@@ -420,9 +433,10 @@ Examples:
 
 const RELEASE_EXAMPLES: &str = "\
 Allocations that a network requires for its partitions (`pool` in its policy) cannot be released
-here: change the network instead. An allocation in use, such as that of `pool run`, is revoked. It
-ends when its client has stopped. A granted raw request (`allocation request`) is freed immediately,
-so its holder must have stopped, and you must name its --token.
+here: change the network instead. If a client is using the allocation, as `pool run` does, this
+command revokes the allocation, which then ends when the client has stopped. A granted allocation
+that was made with `allocation request` is freed immediately. So make sure that its holder has
+stopped, and give its fencing token in --token.
 
 Examples:
   quorate allocation release batch/17

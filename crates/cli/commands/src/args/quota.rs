@@ -10,7 +10,7 @@ use super::values;
 /// What to do with quotas.
 #[derive(Debug, Subcommand)]
 pub(crate) enum QuotaCommand {
-    /// List the quotas, and the usage by prefix, class and account
+    /// List the quotas, and the space used by each prefix, class of records and account
     #[command(after_help = LIST_EXAMPLES)]
     List,
     /// Set the quota of the store, a key prefix or a network
@@ -22,7 +22,7 @@ pub(crate) enum QuotaCommand {
         #[command(flatten)]
         scope: QuotaScope,
     },
-    /// Reset the store's quota to its default, or remove that of a prefix or network
+    /// Reset the store's quota to its default, or remove the quota of a prefix or network
     #[command(after_help = RESET_EXAMPLES)]
     Reset(QuotaScope),
 }
@@ -30,10 +30,12 @@ pub(crate) enum QuotaCommand {
 /// What a quota applies to: the whole store, unless an option is given.
 #[derive(Debug, Args)]
 pub(crate) struct QuotaScope {
-    /// The keys that start with this text, instead of the whole store
+    /// Select the quota of the keys that begin with this prefix, instead of the quota of the whole
+    /// store
     #[arg(long, value_name = "PREFIX", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) prefix: Option<String>,
-    /// A network's state, offsets and dead letters: the prefix networks/NAME/
+    /// Select the quota of this network's state, offsets and dead letters, which are the keys below
+    /// networks/NAME/
     #[arg(long, value_name = "NAME", value_parser = values::name, conflicts_with = "prefix")]
     network: Option<Name>,
 }
@@ -51,7 +53,8 @@ fn size(text: &str) -> Result<NonZeroU64, &'static str> {
 }
 
 const LIST_EXAMPLES: &str = "\
-Each key counts with its name, its value and 256 bytes of overhead.
+The size of a key is counted as the length of its name, plus the length of its value, plus 256 bytes
+of overhead.
 
 Examples:
   quorate quota list
@@ -59,8 +62,9 @@ Examples:
 
 const SET_EXAMPLES: &str = "\
 The store's default quota is about 1/8 of the smallest voter's memory. With a much larger quota,
-coordinators can run out of memory. At a quota, writes that add data fail with QUOTA_EXCEEDED;
-reads and deletes keep working, and sessions and locks draw on a reserve.
+coordinators can run out of memory. When a quota is used up, writes that add data fail with
+QUOTA_EXCEEDED. Reads and deletes keep working. Sessions and locks keep working too, because extra
+space is reserved for them.
 
 Examples:
   quorate quota set 2GiB

@@ -20,7 +20,8 @@ pub(crate) struct Recover {
         required_unless_present = "data_dir"
     )]
     pub(crate) config: Option<PathBuf>,
-    /// Its data directory; overrides node.data_dir. For an embedded coordinator, give only this
+    /// Data directory of the surviving coordinator; overrides node.data_dir. For an embedded
+    /// coordinator, give this option without --config
     #[arg(long, value_name = "DIR", env = "QUORATE_DATA_DIR", hide_env_values = true)]
     pub(crate) data_dir: Option<PathBuf>,
     /// Do not ask for confirmation
@@ -33,11 +34,13 @@ pub(crate) struct Recover {
 /// The safeguards of a new cluster that an operator can override.
 #[derive(Debug, Clone, Copy, Args)]
 pub(crate) struct Overrides {
-    /// Replace the former cluster even if it has a quorum or newer data; its coordinators then stop
+    /// Replace the former cluster even if it has a quorum or newer data. The former cluster's
+    /// coordinators then stop
     #[arg(long)]
     pub(crate) force: bool,
-    /// Grant no locks and partitions for this long after the start: the longest TTL of a client
-    /// that may still run, or 0 if none does [default: from the known sessions]
+    /// Grant no locks or partitions for this long after the new cluster starts. Give the longest
+    /// session TTL among the former cluster's clients that may still be running, or 0 if all have
+    /// stopped [default: computed from the sessions in the data]
     #[arg(long, value_name = "DURATION", value_parser = values::wait)]
     pub(crate) lease_wait: Option<Duration>,
     /// Has no effect: the revision is always raised
@@ -52,11 +55,12 @@ pub(crate) struct Choose {
     /// Id of the cluster that continues, as `quorate status` or the alert rival_cluster names it
     #[arg(value_name = "CLUSTER", value_parser = values::cluster_id)]
     pub(crate) cluster: ClusterId,
-    /// Confirm that the other cluster and its clients are stopped, if none of its coordinators
-    /// responds
+    /// Confirm that the other cluster and its clients are stopped. This is needed if no coordinator
+    /// of the other cluster responds
     #[arg(long)]
     pub(crate) rival_stopped: bool,
-    /// Configuration file of any coordinator, for the peer addresses and the certificate
+    /// Configuration file of any coordinator, from which the command takes the peer addresses and
+    /// the certificate
     #[arg(
         long,
         value_name = "FILE",
@@ -65,39 +69,44 @@ pub(crate) struct Choose {
         required_unless_present = "peer"
     )]
     pub(crate) config: Option<PathBuf>,
-    /// Peer address of a coordinator, which may be embedded; repeatable
+    /// Peer address of a coordinator, which may be an embedded one. The option can be repeated
     #[arg(long, value_name = "HOST:PORT", value_parser = values::endpoint)]
     pub(crate) peer: Vec<String>,
 }
 
 const CHOOSE_EXAMPLES: &str = "\
-When a restored or recovered cluster meets the former one, one serves and the other waits. If both
-have data of their own, the new one serves. This command overrides that while the coordinators run.
-It needs a quorum of the chosen cluster. It deletes nothing, and you can choose again.
+When a restored or recovered cluster can reach the cluster that it replaces, only one of the two
+clusters serves clients, and the other waits. If each cluster has writes that the other lacks, the
+new cluster serves. This command overrides that choice while the coordinators are running. It needs
+a quorum of the chosen cluster. It deletes nothing, and you can choose again.
 
-The chosen cluster ends its sessions, and grants no lock, partition or allocation until the other's
-sessions have expired. Its revisions and fencing tokens continue above the other's.
+The chosen cluster ends its sessions, and grants no lock, partition or allocation until the other
+cluster's sessions have expired. The chosen cluster's revisions and fencing tokens continue above
+those of the other cluster.
 
 Examples:
   quorate choose 000d83d1a126edaa --config /etc/quorate/node.toml
   quorate choose 000d83d1a126edaa --peer 10.0.0.1:7201";
 
 const EXAMPLES: &str = "\
-Use it when a majority of the voters is permanently lost, like etcd's --force-new-cluster. Stop
-the survivor with the newest log, which `quorate status` names, and run this as its user, on that
-coordinator only. Leave the other survivors running: it refuses if they have a quorum or a newer
-log. It becomes the only coordinator of a new cluster with all its data, including log entries that
-it did not know to be committed. Writes that only the lost coordinators had are lost.
+Use this command when a majority of the voters is permanently lost. It corresponds to etcd's
+--force-new-cluster. Stop the surviving coordinator that has the newest log, which `quorate status`
+names. Run the command for that coordinator only, as the user that the coordinator runs as. Leave
+the other survivors running, so that the command can check them: it refuses to run if they have a
+quorum or a newer log. The stopped coordinator becomes the only member of a new cluster. It keeps
+all its data, including log entries that it did not know to be committed. Writes that only the lost
+coordinators had are lost.
 
 The new cluster has its own id, and higher revisions and fencing tokens. Sessions end, the history
-starts empty, and workers register again. Locks and partitions are granted once the former
-clients' sessions have expired. The old data moves to the subdirectory removed-N. After a crash,
-the data directory has either the old data or the new.
+starts empty, and workers register again. Locks and partitions are granted once the former clients'
+sessions have expired. The old data moves to the subdirectory removed-N. If the command crashes, the
+data directory has either the old data or the new data.
 
-Then start the coordinator as usual. With seeds, the others join when they start with empty data
-directories. With node.id, run `quorate member rejoin --config FILE` for each of them. A former
-coordinator that starts with its old data waits, and says why. If the former cluster turns out to
-have a quorum, their data decides which one serves: see `quorate choose --help`.
+Then start the coordinator as usual. If the other coordinators are configured with seeds, they join
+when they start with empty data directories. If they are configured with node.id, run
+`quorate member rejoin --config FILE` for each of them. A former coordinator that starts with its
+old data waits, and says why. If the former cluster turns out to have a quorum, only one of the two
+clusters serves, depending on which has writes that the other lacks: see `quorate choose --help`.
 
 Examples:
   quorate recover --config /etc/quorate/node.toml

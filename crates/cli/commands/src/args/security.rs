@@ -11,7 +11,7 @@ pub(crate) struct Secured {
     /// Connect with TLS, and trust the certificate authorities (CAs) in this file
     #[arg(long, global = true, value_name = "FILE", env = "QUORATE_CA", hide_env_values = true)]
     pub(crate) ca: Option<PathBuf>,
-    /// Client certificate for mutual TLS; its name is your account
+    /// Client certificate for mutual TLS. The name in the certificate is your account
     #[arg(long, global = true, value_name = "FILE", env = "QUORATE_CERT", hide_env_values = true)]
     pub(crate) cert: Option<PathBuf>,
     /// Private key of the client certificate
@@ -51,8 +51,9 @@ pub(crate) enum CertificateCommand {
         /// Name of the CA
         #[arg(long, value_name = "NAME", default_value = "quorate")]
         name: String,
-        /// Also create the certificates `coordinator`, for these host names or IP addresses, and
-        /// `admin`, with a profile. Both are valid for a year
+        /// Also create a certificate named `coordinator` for these host names or IP addresses, and
+        /// a client certificate named `admin` with a profile that uses it. Both certificates are
+        /// valid for a year
         #[arg(long, value_name = "HOST,...", value_delimiter = ',')]
         coordinators: Vec<String>,
         /// Where its files are
@@ -106,7 +107,7 @@ pub(crate) struct ServingCertificate {
     /// Name in the certificate: the account that it authenticates as. A coordinator's name must
     /// also be in security.members
     pub(crate) name: String,
-    /// Host names and IP addresses at which others reach it
+    /// Host names and IP addresses at which others reach the coordinator or worker
     #[arg(long, value_name = "HOST,...", value_delimiter = ',', required = true)]
     pub(crate) address: Vec<String>,
     /// Where its files are
@@ -133,8 +134,8 @@ const INIT_EXAMPLES: &str = "\
 Writes ca.pem, which every coordinator, worker and client needs, and ca.key, which signs
 certificates. Keep ca.key away from coordinators and clients.
 
-With --coordinators, it writes all the files that `quorate config default --minimal` needs. The
-profile admin.toml uses port 7101 of those hosts, unless --endpoints names other ports.
+With --coordinators, the command writes all the files that `quorate config default --minimal` needs.
+The profile admin.toml uses port 7101 of those hosts, unless --endpoints names other ports.
 
 Examples:
   quorate certificate init
@@ -149,14 +150,15 @@ Examples:
   quorate certificate member node1 --address 127.0.0.1";
 
 const WORKER_EXAMPLES: &str = "\
-Writes NAME.pem and NAME.key. The worker needs both, and ca.pem. Messages to it are then encrypted.
+Writes NAME.pem and NAME.key. The worker needs both, and ca.pem. Messages to the worker are then
+encrypted.
 
 Examples:
   quorate certificate worker w1 --address 10.0.0.7";
 
 const CLIENT_EXAMPLES: &str = "\
 Writes NAME.pem and NAME.key. A client needs both, and ca.pem. NAME.toml is a profile: it holds the
-paths of these files, and --endpoints.
+paths of these files, and the addresses that you give in --endpoints.
 
 Examples:
   quorate certificate client alice
@@ -164,7 +166,8 @@ Examples:
   QUORATE_PROFILE=certificates/alice.toml quorate status";
 
 const RENEW_EXAMPLES: &str = "\
-Running coordinators reload the files within seconds, or immediately on SIGHUP. No call fails.
+Running coordinators reload the files within seconds, or immediately on SIGHUP. The reload makes no
+call fail.
 
 Examples:
   quorate certificate renew

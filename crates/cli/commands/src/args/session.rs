@@ -11,7 +11,8 @@ pub(crate) enum SessionCommand {
     /// List live sessions and how many records each holds
     #[command(after_help = LIST_EXAMPLES)]
     List(Follow),
-    /// Stop renewing a session, so that it expires and frees what it holds
+    /// Refuse the heartbeats of a session, so that it expires and its locks, partitions and
+    /// allocations are freed
     #[command(after_help = EVICT_EXAMPLES)]
     Evict {
         /// Id of the session, as shown by `session list`
@@ -21,8 +22,8 @@ pub(crate) enum SessionCommand {
 }
 
 const LIST_EXAMPLES: &str = "\
-A session ends when its client has not renewed it for its TTL. Then its keys are deleted, its
-worker is down, and its partitions and allocations are released.
+A session ends when its client has not renewed it for its TTL. Then the keys that are bound to the
+session are deleted, its worker is marked as down, and its partitions and allocations are released.
 
 Examples:
   quorate session list

@@ -78,17 +78,19 @@ Examples:
   quorate settings reset balance_cooldown_ms";
 
 pub(crate) const MAINTENANCE_EXAMPLES: &str = "\
-In maintenance mode the leader does not move partitions to balance load or traffic, and not
-because their worker is overloaded. Partitions of workers that are lost, drained or leave are
-still granted to others.
+In maintenance mode, the leader plans no new moves to balance load, to reduce traffic, or to relieve
+an overloaded worker. It also pauses autoscaling, and the automatic splitting and merging of
+partitions. Moves that are already queued or in progress continue. If a worker is lost, is drained
+or leaves, its partitions are still assigned to other workers.
 
 Examples:
   quorate maintenance on --reason 'new switches in rack 4'
   quorate maintenance off";
 
 const BALANCE_EXAMPLES: &str = "\
-The leader does this automatically every balance_interval_ms. This command does it immediately, even
-in maintenance mode, and includes partitions that were granted recently (balance_cooldown_ms).
+The leader balances automatically, at the interval in the setting balance_interval_ms. This command
+balances immediately, even in maintenance mode. Unlike automatic balancing, it also moves partitions
+that were assigned less than balance_cooldown_ms ago.
 
 Each owner is asked to release its partition, which is then granted to the new worker. The
 command returns before that: `quorate partition list --watch` shows the progress.

@@ -26,30 +26,33 @@ pub(crate) enum ShardsCommand {
         #[command(flatten)]
         options: SetOptions,
     },
-    /// Add shards to a named set, or change what single shards need
+    /// Add shards to a named set, or change the resources and labels that individual shards need
     #[command(after_help = ADD_EXAMPLES)]
     Add {
         #[command(flatten)]
         shards: ShardNames,
         #[command(flatten)]
         needs: ShardNeeds,
-        /// Shards that exist lose their own needs and labels, and get those of the set
+        /// Remove the individual needs and required labels of shards that already exist, so that
+        /// the set's needs and labels apply to them
         #[arg(long)]
         reset_needs: bool,
-        /// Accept a name that begins with the set's name and a slash, as an id does
+        /// Accept a name that looks like a partition id, because it begins with the set's name and
+        /// a slash
         #[arg(long)]
         verbatim: bool,
     },
     /// Remove shards from a named set; their owners save and release them
     #[command(after_help = REMOVE_EXAMPLES)]
     Remove(ShardNames),
-    /// Add and remove shards until a named set equals a list
+    /// Add and remove shards so that a named set has exactly the shards in a list
     #[command(after_help = SYNC_EXAMPLES)]
     Sync(ShardsSync),
     /// List the shard sets, with their workers and the states of their shards
     #[command(after_help = LIST_EXAMPLES)]
     List,
-    /// Show a set's options and needs, and each shard's owner, token, units and load, or what it waits for
+    /// Show a set's options and needs, and each shard's owner, fencing token, resource units and
+    /// load. For a shard that waits, show what it waits for
     #[command(after_help = SHOW_EXAMPLES, visible_alias = "get")]
     Show {
         /// Name of the set
@@ -66,7 +69,8 @@ pub(crate) enum ShardsCommand {
         name: Name,
         #[command(flatten)]
         options: SetOptions,
-        /// Stop using the set's pool; its workers must then provide all that it needs
+        /// Stop using the set's pool; the set's workers must then provide all resources that the
+        /// shards need
         #[arg(long, conflicts_with_all = ["pool", "tenant"])]
         no_pool: bool,
     },
@@ -76,7 +80,7 @@ pub(crate) enum ShardsCommand {
     /// Remove a connection that `shards connect` has declared
     #[command(after_help = DISCONNECT_EXAMPLES)]
     Disconnect(ShardEnds),
-    /// Grow a running hashed set to a multiple of its count; this cannot be undone
+    /// Grow a running hashed set to a multiple of its number of shards; this cannot be undone
     #[command(after_help = RESIZE_EXAMPLES)]
     Resize {
         /// Name of the set
@@ -95,7 +99,8 @@ pub(crate) enum ShardsCommand {
         /// Name of the set
         #[arg(value_name = "NAME", value_parser = values::name)]
         name: Name,
-        /// Delete it although workers serve it; they lose what they have not saved
+        /// Delete the set even if workers serve it. The workers lose any state that they have not
+        /// saved
         #[arg(long)]
         force: bool,
     },
@@ -124,7 +129,7 @@ pub(crate) struct ShardsSync {
     /// List what would be added and removed, but change nothing
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Accept an empty list, and one that removes more than half of the set
+    /// Accept a list that is empty, or that removes more than half of the set's shards
     #[arg(long)]
     pub(crate) force: bool,
     /// Take each line exactly as it is, with any spaces, quotes, commas and invisible characters
@@ -146,10 +151,12 @@ pub(crate) struct ShardEnds {
 /// What each shard needs.
 #[derive(Debug, Args)]
 pub(crate) struct ShardNeeds {
-    /// Resources for each shard, such as licence=1 or memory=2GiB; 0 removes a need
+    /// Resources that each shard needs, such as licence=1 or memory=2GiB. An amount of 0 removes
+    /// the need for that resource
     #[arg(long, value_name = "RESOURCE=AMOUNT,...", value_delimiter = ',', value_parser = values::amount)]
     needs: Vec<(Name, u64)>,
-    /// Labels that its worker must have, such as disk=ssd; an empty value removes one
+    /// Labels that a shard's worker must have, such as disk=ssd. An empty value, as in disk=,
+    /// removes the requirement
     #[arg(long, value_name = "NAME=VALUE,...", value_delimiter = ',', value_parser = values::label)]
     requires: Vec<(String, String)>,
 }
@@ -159,22 +166,25 @@ pub(crate) struct ShardNeeds {
 pub(crate) struct SetOptions {
     #[command(flatten)]
     pub(crate) needs: ShardNeeds,
-    /// Pool that provides the needed resources that it has; a shard's worker provides the others
+    /// Pool from which the shards get their resources. If a shard needs a resource that the pool
+    /// does not have, the shard's worker must provide it
     #[arg(long, value_name = "NAME", value_parser = values::name)]
     pub(crate) pool: Option<Name>,
-    /// Tenant of the pool that is charged; required if the pool has tenants
+    /// Tenant to which the shards' allocations are charged; required if the pool has tenants
     #[arg(long, value_name = "NAME", value_parser = values::name)]
     pub(crate) tenant: Option<Name>,
-    /// Keep the shards of a worker that stops or dies for it this long, unserved; 0 turns it off
+    /// When a worker stops or dies, its shards wait this long for it to return, and nobody serves
+    /// them meanwhile. 0 turns the wait off
     #[arg(long, value_name = "DURATION", value_parser = values::wait)]
     restart_grace: Option<Duration>,
-    /// Let a planned move wait this long for the next owner to prepare; 0 turns it off
+    /// Let a planned move wait this long for the next owner to prepare. 0 turns the wait off
     #[arg(long, value_name = "DURATION", value_parser = values::wait)]
     warm_up: Option<Duration>,
-    /// Evict a worker that takes longer than this to release a shard; 0 turns it off
+    /// Evict a worker that takes longer than this to release a shard. With 0, there is no deadline
     #[arg(long, value_name = "DURATION", value_parser = values::wait)]
     release_deadline: Option<Duration>,
-    /// Number of other workers that follow each shard's owner, at most 4
+    /// Number of standbys for each shard, at most 4. A standby is another worker that keeps itself
+    /// ready to take over the shard
     #[arg(long, value_name = "N")]
     standbys: Option<u32>,
 }
@@ -218,8 +228,9 @@ A set with a COUNT is hashed: each key belongs to one of its numbered shards. Sh
 is the partition carts/7. A named set has a shard for each name that you add, such as ingest/acme.
 Each shard is granted to one of the set's workers, together with the resources that it needs.
 
-It is safe to run this again, also after a resize has multiplied the count. It fails if the set exists
-with an unrelated count, or with other values of the options that are given.
+It is safe to run this again, even after a resize has multiplied the number of shards. The command
+fails if the set exists with a number of shards that is unrelated to COUNT, or if an option that you
+give has a different value in the existing set.
 
 Examples:
   quorate shards create carts 64
@@ -231,8 +242,9 @@ const ADD_EXAMPLES: &str = "\
 A name is any text of up to 255 bytes without control characters. Names that the set already has are
 skipped, so it is safe to run this again. If a name is invalid, nothing is added.
 
---needs and --requires override those of the set, one resource or label at a time. For a shard that
-exists, they replace its earlier overrides, and its owner is asked to release it if necessary.
+--needs and --requires override the set's values only for the resources and labels that they name.
+If a shard already exists, these options replace its earlier overrides, and its owner is asked to
+release the shard if necessary.
 
 Examples:
   quorate shards add ingest acme globex
@@ -242,8 +254,9 @@ Examples:
   quorate shards add ingest -- -draft";
 
 const REMOVE_EXAMPLES: &str = "\
-The command does not wait for the owners. The keys that they have written stay, so a shard that you
-add again finds its state. Names that the set does not have are skipped, with a warning.
+The command does not wait for the owners to release the shards. The keys that the owners have
+written stay in the store, so a shard that you add again finds its state. Names that the set does
+not have are skipped, with a warning.
 
 Examples:
   quorate shards remove ingest globex";
@@ -251,12 +264,14 @@ Examples:
 const SYNC_EXAMPLES: &str = "\
 The list is UTF-8, or UTF-16 with a byte order mark, and has no header. Blank lines, spaces around a
 name and repeated names are ignored. Exit code 2, and no change, if a line is not a valid name, or
-looks like a mistake: JSON, a table, a comment, an id, quotes or invisible characters.
+looks like a mistake: JSON, a table, a comment, a partition id, quotes or invisible characters.
 
-An export that fails often leaves an empty or partial list. So without --force, the exit code is 1
-and nothing changes if the list is empty, or would remove more than half of the set.
+If the program that produces the list fails, the list is often empty or incomplete. So without
+--force, the exit code is 1 and nothing changes if the list is empty, or would remove more than half
+of the set.
 
-Shards that stay keep their own needs. If the command is interrupted, run it again.
+Shards that remain in the set keep their individual needs. If the command is interrupted, run it
+again.
 
 Examples:
   quorate shards sync ingest tenants.txt --dry-run
@@ -268,16 +283,17 @@ Examples:
   quorate shards list --output json";
 
 const SHOW_EXAMPLES: &str = "\
-With --watch, only the shards are shown, with their owners and units.
+With --watch, only the shards are shown, with their owners and resource units.
 
 Examples:
   quorate shards show carts
   quorate shards show carts --watch";
 
 const SET_EXAMPLES: &str = "\
-Options, needs and labels that are not given stay as they are. Owners whose resources no longer
-match are asked to release their shards, a few at a time. Your values survive restarts of the workers.
-A starting worker changes an option only if it asks for another value than workers last did.
+Options, needs and labels that are not given stay as they are. If a shard's resources no longer
+match its needs, its owner is asked to release it. This happens for a few shards at a time. Restarts
+of the workers do not undo your changes: the cluster remembers the options that workers last asked
+for, and a starting worker changes an option only if it asks for a different value.
 
 Examples:
   quorate shards set carts --restart-grace 30s --release-deadline 2m
@@ -287,30 +303,31 @@ Examples:
 
 const CONNECT_EXAMPLES: &str = "\
 Each shard of FROM is connected to each shard of TO, including shards that are added later. Workers
-report whether they reach their peers, and `quorate connection list` shows the result. It is safe to
-run this again.
+report whether they can reach the owners of the receiving shards, and `quorate connection list`
+shows the result. It is safe to run this again.
 
 Examples:
   quorate shards connect ingest totals
   quorate shards connect ingest/acme audit/0";
 
 const DISCONNECT_EXAMPLES: &str = "\
-Give the same ends as to `shards connect`. A connection between two sets has no exceptions for single
-shards.
+Give the same FROM and TO that you gave to `shards connect`. If two whole sets are connected, you
+cannot disconnect just one of their shards.
 
 Examples:
   quorate shards disconnect ingest totals";
 
 const RESIZE_EXAMPLES: &str = "\
-Every running worker must be resizable. Each shard is released once, and its keys are divided among
-new shards. The resize goes on if this command is interrupted; run it again to wait for its end.
+Every running worker of the set must have the option `resizable`. Each shard is released once, and
+its keys are divided among new shards. The resize goes on if this command is interrupted; run it
+again to wait for its end.
 
 Examples:
   quorate shards resize carts 128 --dry-run
   quorate shards resize carts 128";
 
 const DELETE_EXAMPLES: &str = "\
-The keys that the set's workers have written stay.
+The keys that the set's workers have written stay in the store.
 
 Examples:
   quorate shards delete carts";

@@ -43,14 +43,14 @@ pub(crate) struct SnapshotSave {
 }
 
 const SAVE_EXAMPLES: &str = "\
-The cluster keeps serving reads and writes. The backup contains all records at one revision:
-keys, networks, workers, settings and so on, but not the history of changes. The file appears
-under its final name only after it is complete, checked and synced to disk. A pipe gets the
-bytes as they arrive: they are a whole backup only if the exit code is 0. With -, the report goes
-to standard error.
+The cluster keeps serving reads and writes. The backup contains all records at one revision: keys,
+networks, workers, settings and so on, but not the history of changes. The file appears under its
+final name only after it is complete, checked and synced to disk. A pipe gets the bytes as they
+arrive, so its output is a complete backup only if the exit code is 0. If FILE is -, the command's
+report goes to standard error.
 
-With --data-dir, run it as the coordinator's user. The backup then also includes log entries that
-the coordinator did not know to be committed.
+With --data-dir, run the command as the user that the coordinator runs as. The backup then also
+includes log entries that the coordinator did not know to be committed.
 
 Examples:
   quorate snapshot save backup.quorate
@@ -82,15 +82,15 @@ pub(crate) struct SnapshotRestore {
     /// coordinator
     #[arg(long, value_name = "FILE", required_unless_present = "data_dir")]
     pub(crate) config: Vec<PathBuf>,
-    /// Data directory of that coordinator; overrides node.data_dir. Repeat it in the order of
-    /// --config
+    /// Data directory of the coordinator in --config; overrides node.data_dir. For several
+    /// coordinators, repeat this option in the same order as --config
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Vec<PathBuf>,
     /// Make this coordinator the only one of the new cluster, whatever cluster.initial_members says
     #[arg(long)]
     pub(crate) alone: bool,
-    /// Cluster id that the first restore printed; only to restore further coordinators on other
-    /// machines
+    /// Cluster id that the first restore printed. Give it only when you restore further
+    /// coordinators of the same cluster on other machines
     #[arg(long, value_name = "ID", value_parser = values::cluster_id, requires = "restore_epoch")]
     pub(crate) cluster_id: Option<ClusterId>,
     /// Restore epoch that the first restore printed; only together with --cluster-id
@@ -101,13 +101,14 @@ pub(crate) struct SnapshotRestore {
 }
 
 const RESTORE_EXAMPLES: &str = "\
-Fills a data directory. If that holds a coordinator's data, the old data moves to the subdirectory
-removed-N, and other files stay. Run it as the coordinator's user, then start the coordinator as
-usual.
+Writes the backup's data into a data directory. If the directory already holds a coordinator's data,
+the old data moves to the subdirectory removed-N, and other files stay. Run the command as the user
+that the coordinator runs as, then start the coordinator as usual.
 
-Stop all coordinators of the former cluster first. The command refuses if they have a quorum or
-newer data, and a restored coordinator that finds such a quorum stops. A single coordinator that has
-lost its disk needs no backup: it rejoins.
+Stop all coordinators of the former cluster first. The command refuses to run if they have a quorum
+or newer data. A restored coordinator stops if it starts and finds that they have a quorum. If only
+one coordinator of a cluster has lost its disk, you need no backup, because that coordinator can
+rejoin the cluster.
 
 With seeds, restore one coordinator only, and start it. For each of the others, run
 `quorate member rejoin --config FILE`, which sets its data aside, and then start it. An embedded
@@ -117,13 +118,16 @@ With cluster.initial_members, restore every coordinator. Or restore one with --a
 run `quorate member rejoin --config FILE` for each of the others.
 
 The new cluster has its own id. Its revisions and fencing tokens are higher than all earlier ones,
-because they follow the clock. Sessions of the old cluster have ended, and clients cannot resume
-its watches. Locks and partitions are granted once the former clients' sessions have expired.
+because they are derived from the current time. Sessions of the old cluster have ended, and clients
+cannot resume its watches. Locks and partitions are granted once the former clients' sessions have
+expired.
 
-Accounts and tokens are those of the backup, even if they were revoked later. The command lists them.
+The new cluster has the accounts and access tokens of the backup, including any that were revoked
+after the backup was made. The command lists the restored accounts and tokens.
 
-To restore initial coordinators on other machines, run the command there with the same backup and
-with the --cluster-id and --restore-epoch that the first restore printed.
+To restore the coordinators of cluster.initial_members that are on other machines, run the command
+there with the same backup and with the --cluster-id and --restore-epoch that the first restore
+printed.
 
 Examples:
   quorate snapshot restore backup.quorate --config node1.toml --data-dir /var/lib/quorate

@@ -18,7 +18,8 @@ pub(crate) struct NetworkReset {
     /// Reset every process
     #[arg(long, conflicts_with = "processes")]
     pub(crate) all: bool,
-    /// Continue if the messages in flight do not finish; they then count in the new state
+    /// Continue even if the messages in flight do not finish. Those messages then affect the new
+    /// state
     #[arg(long)]
     pub(crate) force: bool,
     /// Show what would be deleted; changes nothing
@@ -36,13 +37,13 @@ pub(crate) struct NetworkRewind {
     /// The source
     #[arg(value_name = "SOURCE", value_parser = values::name)]
     pub(crate) source: Name,
-    /// Resume after this offset [default: start at the beginning]
+    /// Make the source continue reading after this offset [default: start at the beginning]
     #[arg(long, value_name = "OFFSET", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub(crate) to: Option<String>,
     /// Also reset these processes, in the same step
     #[arg(long, value_name = "PROCESS", value_parser = values::name, value_delimiter = ',')]
     pub(crate) reset: Vec<Name>,
-    /// Continue if the messages in flight do not finish, and do not check the offset
+    /// Continue even if the messages in flight do not finish, and do not check the offset
     #[arg(long)]
     pub(crate) force: bool,
     /// Show the current offset and what would change; changes nothing
@@ -60,13 +61,13 @@ pub(crate) struct NetworkRename {
     /// Current id of the process
     #[arg(value_name = "OLD", value_parser = values::name)]
     pub(crate) old: Name,
-    /// Its new id
+    /// New id of the process
     #[arg(value_name = "NEW", value_parser = values::name)]
     pub(crate) new: Name,
     /// Delete what is already stored under the new id
     #[arg(long)]
     pub(crate) replace: bool,
-    /// Continue if the messages in flight do not finish; downstream state may count them twice
+    /// Continue even if the messages in flight do not finish; downstream state may count them twice
     #[arg(long)]
     pub(crate) force: bool,
     /// Show what would be moved; changes nothing
@@ -83,10 +84,11 @@ Examples:
   quorate network reset words --all --dry-run";
 
 const REWIND_EXAMPLES: &str = "\
-Replayed messages get new ids, so saved state counts them again. OFFSET is a byte offset at the
-end of a line for a file, 'BYTES NAME' for a directory, a sequence number for a JetStream stream,
-and the offset of a record for your own source. The whole network is suspended meanwhile.
-Exit code 1 if the source refuses the offset.
+Replayed messages get new ids, so they are not recognized as duplicates, and saved state counts them
+again. The form of OFFSET depends on the source. For a file, it is a byte offset at the end of a
+line. For a directory, it is 'BYTES NAME': a byte offset and a file name. For a JetStream stream, it
+is a sequence number, and for your own source, it is the offset of a record. The whole network is
+suspended meanwhile. Exit code 1 if the source refuses the offset.
 
 Examples:
   quorate network rewind words lines
@@ -95,8 +97,9 @@ Examples:
 
 const RENAME_EXAMPLES: &str = "\
 Moves saved state, timers, offset and dead letters to the new id, and renames the process in the
-network if it is still there. Change your network file too. The whole network is suspended
-meanwhile. If the command is interrupted, run it again, or swap OLD and NEW to undo it.
+network if the network still has a process with the old id. Change your network file too. The whole
+network is suspended meanwhile. If the command is interrupted, run it again, or swap OLD and NEW to
+undo it.
 
 Examples:
   quorate network rename words count tally

@@ -23,7 +23,7 @@ pub(crate) struct Watch {
     /// Print all current records first, then new changes
     #[arg(long)]
     pub(crate) snapshot: bool,
-    /// Show only keys that begin with this prefix, or with KEY
+    /// Show only keys that begin with this prefix, or with KEY if the option has no value
     #[arg(long, value_name = "PREFIX")]
     #[expect(clippy::option_option, reason = "clap's type for an option whose value is optional")]
     pub(crate) prefix: Option<Option<String>>,
@@ -31,24 +31,28 @@ pub(crate) struct Watch {
     /// link, allocation or alert
     #[arg(long, value_name = "KIND", value_delimiter = ',', value_parser = values::kind)]
     pub(crate) kind: Vec<Kind>,
-    /// Show only this shard set or network, its partitions and their connections, and their allocations if --kind names them
+    /// Show only this shard set or network, its partitions and their connections. To see the
+    /// partitions' allocations too, name that kind in --kind
     #[arg(long, value_name = "NAME", value_parser = values::name)]
     pub(crate) network: Option<Name>,
-    /// Show only this partition, such as net/0 or ingest/acme, its connections, and its allocations if --kind names them
+    /// Show only this partition, such as net/0 or ingest/acme, and its connections. To see its
+    /// allocations too, name that kind in --kind
     #[arg(long, value_name = "ID", value_parser = values::partition)]
     pub(crate) partition: Option<PartitionId>,
-    /// Show only this worker, its links, and the partitions that it owns or owned before the change, with their statuses.
-    /// If --kind names them, also their allocations, connections, loads and throughput
+    /// Show only this worker, its links, and the partitions that it owns or owned before the
+    /// change, with their statuses. To see the partitions' allocations, connections, loads or
+    /// throughput too, name those kinds in --kind
     #[arg(long, value_name = "NAME", value_parser = values::name)]
     pub(crate) worker: Option<Name>,
-    /// Also show the keys below networks/, which networks and shard sets keep for themselves. JSON output always has them
+    /// Also show the keys below networks/, in which networks and shard sets store their internal
+    /// data. JSON output always includes these keys
     #[arg(long)]
     pub(crate) internal: bool,
     /// Print the previous value of each record, too
     #[arg(long)]
     pub(crate) previous: bool,
-    /// If the next changes are no longer in the history, or new roles change which records match, restart
-    /// from a snapshot of all current records instead of failing
+    /// If the next changes are no longer in the history, or a change of your roles changes which
+    /// records you may see, restart from a snapshot of all current records instead of failing
     #[arg(long)]
     pub(crate) resync: bool,
     /// Stop after this number of revisions with matching changes
@@ -71,7 +75,8 @@ fn resume_token(text: &str) -> Result<ResumeToken, String> {
 /// Whether a list is followed.
 #[derive(Debug, Clone, Copy, Args)]
 pub(crate) struct Follow {
-    /// After the list, print each row that changes until Ctrl-C: + new, ~ changed, - deleted
+    /// After the list, keep printing each row that changes, until Ctrl-C. A row is marked + if it
+    /// is new, ~ if it has changed, and - if it was deleted
     #[arg(long)]
     pub(crate) watch: bool,
 }
@@ -80,11 +85,12 @@ const EXAMPLES: &str = "\
 Runs until Ctrl-C. If the coordinator fails, the watch continues at another one without missing
 or repeating a change. If you give several filters, a change must match all of them.
 
-When it ends, it prints a resume token on standard error. With that and the same filters, --resume
-continues with the next change. Unlike a revision, the token is refused by any other cluster.
+When the watch ends, it prints a resume token on standard error. To continue with the next change,
+pass that token to --resume, with the same filters. A token is safer than a revision, because any
+other cluster refuses the token.
 
-JSON output has one line per revision, and progress lines: all matching changes up to their
-revision were printed.
+JSON output has one line per revision. It also has progress lines, which say that all matching
+changes up to a given revision have been printed.
 
 Examples:
   quorate watch
