@@ -71,67 +71,67 @@ settings! {
     alerts_max: Number = 10_000, 1..=100_000;
     /// Maximum number of allocations of one pool, including waiting ones.
     allocations_max: Number = 100_000, 1..=10_000_000;
-    /// Partitions are moved when a worker's load is this far above its fair share, in parts per million.
+    /// The leader moves partitions when a worker's load exceeds its fair share by this fraction, in parts per million (50000 is 5%).
     balance_above_ppm: Number = 50_000, 1_000..=10_000_000;
-    /// Partitions are moved when a worker's load is this far below its fair share, in parts per million.
+    /// The leader moves partitions when a worker's load is below its fair share by this fraction, in parts per million (100000 is 10%).
     balance_below_ppm: Number = 100_000, 1_000..=1_000_000;
-    /// Time a partition stays with its owner after it was granted or its processes changed, in milliseconds, unless it must move.
+    /// How long the balancer leaves a partition with its owner after the partition was assigned or its processes changed, in milliseconds. Necessary moves, such as those of a drain, do not wait.
     balance_cooldown_ms: Millis = 300_000, 0..=30 * 24 * 3_600_000;
     /// Whether the leader moves partitions to balance load and reduce traffic: 1 yes, 0 no.
     balance_enabled: Switch = 1, 0..=1;
-    /// Minimum share of all traffic that a move for traffic must save, in parts per million.
+    /// The leader moves a partition to reduce traffic only if the move saves at least this share of all traffic, in parts per million.
     balance_gain_ppm_min: Number = 100, 0..=1_000_000;
-    /// How often the leader looks for partitions to move, in milliseconds. At 1000 or less, a worker that joins gets its whole share after this time.
+    /// How often the leader looks for partitions to move, in milliseconds. If the value is 1000 or less, a new worker gets its whole share of the partitions after one interval.
     balance_interval_ms: Millis = 1_000, 100..=24 * 3_600_000;
-    /// Maximum share of a service's load that may be moving at the same time for balance and traffic, in parts per million.
+    /// Maximum share of a fleet's load that the balancer may be moving at the same time to even out load or reduce traffic, in parts per million.
     balance_moved_load_ppm_max: Number = 90_000, 1..=1_000_000;
-    /// Maximum share of a service's partitions that may be moving at the same time for balance and traffic, in parts per million.
+    /// Maximum share of a fleet's partitions that the balancer may be moving at the same time to even out load or reduce traffic, in parts per million.
     balance_moved_ppm_max: Number = 50_000, 1..=1_000_000;
-    /// Maximum size of the changes of one request, old and new values together, in bytes.
+    /// Maximum total size of the changes that one request makes, in bytes. Both the old and the new values count.
     command_bytes_max: Bytes = 64 * MIB, KIB..=128 * MIB;
     /// Maximum number of records that one request may change.
     command_changes_max: Number = 250_000, 1..=1_000_000;
-    /// Maximum number of retries in a row before a connection has failed. Default for networks that do not set attempts_max.
+    /// Maximum number of retries in a row before a connection counts as failed. A network can override this with attempts_max.
     connection_attempts_max: Number = 10, 1..=1_000;
-    /// Each back-off of a connection is this percentage of the previous one; 200 doubles it. Default for networks that do not set backoff_factor_percent.
+    /// Each wait before a connection is retried is this percentage of the previous wait, so 200 doubles the wait. A network can override this with backoff_factor_percent.
     connection_backoff_factor_percent: Number = 200, 100..=1_000;
-    /// First back-off before a connection is retried, in milliseconds. Default for networks that do not set backoff_ms.
+    /// Wait before the first retry of a broken connection, in milliseconds. A network can override this with backoff_ms.
     connection_backoff_ms: Millis = 500, 1..=3_600_000;
-    /// Maximum back-off before a connection is retried, in milliseconds. Default for networks that do not set backoff_ms_max.
+    /// Longest wait before a broken connection is retried, in milliseconds. A network can override this with backoff_ms_max.
     connection_backoff_ms_max: Millis = 60_000, 1..=24 * 3_600_000;
-    /// Maximum number of unacknowledged bytes on a connection. Default for networks that do not set bytes_in_flight_max.
+    /// Maximum number of unacknowledged bytes on a connection. A network can override this with bytes_in_flight_max.
     connection_bytes_in_flight_max: Bytes = 8 * MIB, 1..=1_024 * MIB;
-    /// Timeout for establishing a connection, in milliseconds. Default for networks that do not set connect_timeout_ms.
+    /// Timeout for establishing a connection, in milliseconds. A network can override this with connect_timeout_ms.
     connection_connect_timeout_ms: Millis = 60_000, 10..=3_600_000;
     /// How often the leader looks for connections to retry or to give up, in milliseconds.
     connection_interval_ms: Millis = 500, 10..=3_600_000;
-    /// Maximum number of unacknowledged messages on a connection. Default for networks that do not set messages_in_flight_max.
+    /// Maximum number of unacknowledged messages on a connection. A network can override this with messages_in_flight_max.
     connection_messages_in_flight_max: Number = 1_000, 1..=1_000_000;
-    /// Timeout for the response to a request on a connection, in milliseconds. Default for networks that do not set request_timeout_ms.
+    /// Timeout for the response to a request on a connection, in milliseconds. A network can override this with request_timeout_ms.
     connection_request_timeout_ms: Millis = 30_000, 1..=24 * 3_600_000;
     /// Whether the leader retries broken connections and gives up failed ones: 1 yes, 0 no.
     connections_enabled: Switch = 1, 0..=1;
     /// Whether the leader grants and revokes allocations of pools: 1 yes, 0 no.
     distribute_enabled: Switch = 1, 0..=1;
-    /// The longest pause between two reconcile passes over pools, in milliseconds. After a pass that took less than 50 ms, it is shorter in proportion.
+    /// Longest pause between two passes in which the leader grants and revokes allocations, in milliseconds. If a pass takes less than 50 ms, the pause after it is shortened in proportion.
     distribute_interval_ms: Millis = 50, 10..=3_600_000;
     /// Timeout for one run of a health check, in milliseconds.
     health_check_ms_max: Millis = 5_000, 10..=600_000;
-    /// An alert is raised when a data directory has less free space than this, in bytes. It is critical below a quarter of it. 0 turns the check off.
+    /// An alert is raised when a data directory has less free space than this, in bytes. The alert is critical below a quarter of this value. A value of 0 turns the check off.
     health_disk_free_bytes_min: Bytes = 1024 * MIB, 0..=1024 * 1024 * 1024 * MIB;
     /// An alert is raised when a worker has been down for longer than this, in milliseconds.
     health_down_ms_max: Millis = 30_000, 0..=30 * 24 * 3_600_000;
     /// Whether health checks run, and raise and clear alerts: 1 yes, 0 no.
     health_enabled: Switch = 1, 0..=1;
-    /// An alert is raised after this number of runs in a row that found the problem.
+    /// An alert is raised after a health check has found the problem this many times in a row.
     health_failures_min: Number = 3, 1..=1_000;
     /// How often health checks run, in milliseconds.
     health_interval_ms: Millis = 5_000, 100..=3_600_000;
     /// An alert is raised when the observed load of a worker exceeds this share of its capacity, in parts per million.
     health_load_ppm_max: Number = 1_000_000, 1..=100_000_000;
-    /// Minimum time between two recovery actions of health checks, in milliseconds.
+    /// Minimum time between two recovery actions, in milliseconds. These are the automatic responses to alerts that health.actions configures.
     health_recovery_interval_ms: Millis = 60_000, 0..=24 * 3_600_000;
-    /// An alert is cleared after this number of runs in a row that did not find the problem.
+    /// An alert is cleared after its health check has run this many times in a row without finding the problem.
     health_successes_min: Number = 2, 1..=1_000;
     /// An alert is raised when a partition has had no owner for longer than this, in milliseconds.
     health_unowned_ms_max: Millis = 60_000, 0..=30 * 24 * 3_600_000;
@@ -141,19 +141,19 @@ settings! {
     history_age_ms_max: Millis = 3_600_000, 1..=30 * 24 * 3_600_000;
     /// Maximum size of the changes in the history, in bytes. The newest revision is always kept.
     history_bytes_max: Bytes = 64 * MIB, 0..=16 * 1024 * MIB;
-    /// Whether the leader removes workers that have been down for long: 1 yes, 0 no.
+    /// Whether the leader removes workers that have been down for janitor_worker_down_ms: 1 yes, 0 no.
     janitor_enabled: Switch = 1, 0..=1;
     /// How often the leader looks for workers to remove, in milliseconds.
     janitor_interval_ms: Millis = 60_000, 100..=24 * 3_600_000;
-    /// A worker is removed after it has been down for this time, in milliseconds. 0 never removes it.
+    /// A worker is removed after it has been down for this time, in milliseconds. If the value is 0, workers are never removed for being down too long.
     janitor_worker_down_ms: Millis = 24 * 3_600_000, 0..=365 * 24 * 3_600_000;
     /// Maximum size of a key, in bytes.
     key_bytes_max: Bytes = 4 * KIB, 1..=64 * KIB;
-    /// How often reported loads are written to the replicated state, in milliseconds.
+    /// How often the loads that workers report are written to the replicated state, in milliseconds.
     load_report_interval_ms: Millis = 5_000, 10..=3_600_000;
-    /// Maintenance mode: 1 on, 0 off. When it is on, the leader moves only partitions that must leave their worker.
+    /// Whether maintenance mode is on: 1 yes, 0 no. In this mode, the leader plans no new moves for balancing, and does not scale, split or merge automatically. Failovers, drains and moves that are already queued or in progress continue.
     maintenance: Switch = 0, 0..=1;
-    /// Two partitions of a network are merged when both have less observed load than this, in parts per million. 0 merges none.
+    /// Two partitions of a network are merged when the observed load of each is below this value, in parts per million of full load. If the value is 0, the leader merges partitions only to undo a split.
     merge_load_ppm_below: Number = 0, 0..=1_000_000;
     /// Maximum number of connections between processes in a network.
     network_connections_max: Number = 500_000, 1..=4_000_000;
@@ -171,43 +171,43 @@ settings! {
     reported_connections_max: Number = 10_000, 1..=100_000;
     /// Maximum number of loads in one report of a worker.
     reported_loads_max: Number = 10_000, 1..=100_000;
-    /// A process loses instances only after fewer have been enough for this time, in milliseconds.
+    /// Autoscaling removes instances of a process only after fewer instances would have been enough for this long, in milliseconds.
     scale_down_stabilisation_ms: Millis = 300_000, 0..=24 * 3_600_000;
-    /// Autoscaling: whether the leader adjusts the instance count of processes to their load: 1 yes, 0 no.
+    /// Whether autoscaling is on, so that the leader adjusts the number of instances of each process to its load: 1 yes, 0 no.
     scale_enabled: Switch = 1, 0..=1;
     /// How often the leader looks for processes to scale, in milliseconds.
     scale_interval_ms: Millis = 15_000, 100..=24 * 3_600_000;
     /// Target load of a process, in parts per million of the capacity of its instances.
     scale_target_ppm: Number = 700_000, 1..=1_000_000;
-    /// A process is scaled when its load is this far above the target, in parts per million of it. One without reported rates scales down this far below half of the target.
+    /// Autoscaling leaves a process alone while its load differs from the target by at most this fraction of the target, in parts per million. If no message rates are reported for a process, it is scaled down only when its load is below half of the target by this fraction.
     scale_tolerance_ppm: Number = 100_000, 0..=999_999;
-    /// Maximum number of instances that a process gains within scale_up_period_ms. Doubling is always allowed.
+    /// Maximum number of instances that autoscaling adds to a process within scale_up_period_ms. Autoscaling may always double the number of instances, even if that adds more.
     scale_up_instances_max: Number = 4, 1..=4_096;
     /// Period for which scale_up_instances_max limits the growth of a process, in milliseconds.
     scale_up_period_ms: Millis = 15_000, 1..=24 * 3_600_000;
-    /// Maximum size of the changes that the end of one session may cause, in bytes.
+    /// Maximum total size of the records that are changed or deleted when one session ends, in bytes. This limits how much a session may hold.
     session_record_bytes_max: Bytes = 32 * MIB, KIB..=64 * MIB;
-    /// Maximum number of entries, workers, partitions and allocations that one session may hold.
+    /// Maximum total number of keys, workers, partitions and allocations that one session may hold.
     session_records_max: Number = 10_000, 1..=100_000;
-    /// Maximum size of the replies that are kept for one session, in bytes.
+    /// Maximum total size of the responses that the cluster keeps for one session in order to answer retried writes, in bytes.
     session_reply_bytes_max: Bytes = 32 * MIB, KIB..=256 * MIB;
     /// Maximum TTL of a session, in milliseconds.
     session_ttl_ms_max: Millis = 3_600_000, 1_000..=30 * 24 * 3_600_000;
     /// Minimum TTL of a session, in milliseconds.
     session_ttl_ms_min: Millis = 1_000, 10..=3_600_000;
-    /// Maximum number of unacknowledged requests of one session.
+    /// Maximum number of requests of one session whose responses the client has not yet acknowledged.
     session_window_max: Number = 4_096, 1..=65_536;
     /// Maximum number of sessions.
     sessions_max: Number = 100_000, 1..=10_000_000;
-    /// Time after a change of a network in which its partitions are neither split nor merged, in milliseconds.
+    /// How long the leader waits after a change of a network before it splits or merges that network's partitions, in milliseconds.
     split_cooldown_ms: Millis = 600_000, 0..=30 * 24 * 3_600_000;
     /// Whether the leader splits large partitions and merges small ones: 1 yes, 0 no.
     split_enabled: Switch = 1, 0..=1;
     /// How often the leader looks for partitions to split or merge, in milliseconds.
     split_interval_ms: Millis = 30_000, 100..=24 * 3_600_000;
-    /// A partition is split when its observed load exceeds this, in parts per million.
+    /// A partition of a network is split when its observed load exceeds this value, in parts per million of full load (900000 is 90%).
     split_load_ppm_above: Number = 900_000, 1..=100_000_000;
-    /// A partition is split when it has more processes than this. 0 sets no limit.
+    /// A partition is split when it has more processes than this. If the value is 0, the number of processes causes no split.
     split_processes_above: Number = 0, 0..=1_000_000;
     /// Maximum number of operations and conditions in one transaction, counting both branches.
     transaction_operations_max: Number = 1_024, 1..=65_536;
@@ -219,11 +219,11 @@ settings! {
     worker_partitions_max: Number = 10_000, 1..=100_000;
     /// Maximum number of workers. At the limit, a new worker replaces the one that has been down the longest.
     workers_max: Number = 10_000, 1..=100_000;
-    /// Whether a partition whose owners keep dying is isolated on a worker of its own (probation), and may wait for one: 1 yes, 0 no, 2 yes unless the cluster had networks before feature level 9.
+    /// Whether a partition whose owners keep dying is isolated on a worker of its own, even if it has to wait for such a worker: 1 yes, 0 no. The value 2 is the default until an upgrade reaches feature level 13. It means yes, unless the cluster already had partitions when it was upgraded to level 9.
     partition_crash_backoff: Switch = 1, 0..=2, since 9;
-    /// Whether survivors take a bounded share for five minutes when most of a large fleet is lost, and former owners get 3 s to return after an outage: 1 yes, 0 no, 2 yes unless the cluster had networks before feature level 9.
+    /// Whether the leader protects the remaining workers when most of a large fleet is lost: 1 yes, 0 no. If so, each survivor gets at most twice its former share of the partitions for up to five minutes, and after an outage, partitions wait 3 s for their former owners. The value 2 has the same meaning as in partition_crash_backoff.
     partition_mass_loss_limit: Switch = 1, 0..=2, since 9;
-    /// Whether placement keeps connections off links between workers that stay down: 1 yes, 0 no.
+    /// Whether the leader places and moves partitions so that their connections avoid links between workers that stay broken: 1 yes, 0 no.
     partition_link_avoidance: Switch = 1, 0..=1, since 10;
 }
 
