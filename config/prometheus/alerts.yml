@@ -48,7 +48,7 @@
           },
           "annotations": {
             "summary": "Heartbeats pass between coordinators, but log entries do not",
-            "description": "On the leader, no write succeeds; on a follower, no linearizable read. The leader's log has the cause. Check the MTU."
+            "description": "If this alert is about the leader, no write succeeds. If it is about a follower, no linearizable read succeeds on that follower. The leader's log has the cause. Check the network's MTU."
           }
         },
         {
@@ -60,7 +60,7 @@
           },
           "annotations": {
             "summary": "{{ $labels.instance }} has lost contact with the quorum",
-            "description": "Clients use the other coordinators. Check the log of this one, and its network connection to the others."
+            "description": "Clients use the other coordinators. Check the log of this coordinator, and its network connection to the others."
           }
         },
         {
@@ -72,7 +72,7 @@
           },
           "annotations": {
             "summary": "A coordinator is unreachable from the leader",
-            "description": "`quorate health` shows which one. If another one fails, the quorum may be lost."
+            "description": "`quorate health` shows which coordinator it is. If another coordinator fails, the quorum may be lost."
           }
         },
         {
@@ -84,7 +84,7 @@
           },
           "annotations": {
             "summary": "A coordinator responds to the leader, but stores no new writes",
-            "description": "`quorate health` shows which one. New writes are on fewer disks than they should be. Check its log."
+            "description": "`quorate health` shows which coordinator it is. New writes are on fewer disks than they should be. Check that coordinator's log."
           }
         },
         {
@@ -96,7 +96,7 @@
           },
           "annotations": {
             "summary": "{{ $labels.instance }} sheds requests: {{ $labels.resource }} is exhausted",
-            "description": "Callers get OVERLOADED. The log of this coordinator names one of them every 10 seconds."
+            "description": "Callers get OVERLOADED. The log of this coordinator names one of the refused callers every 10 seconds."
           }
         },
         {
@@ -180,7 +180,7 @@
           },
           "annotations": {
             "summary": "The store uses more than 80% of its quota",
-            "description": "`quorate quota list` shows the usage. At the quota, writes that add data fail."
+            "description": "`quorate quota list` shows the usage. When the quota is used up, writes that add data fail."
           }
         },
         {
@@ -240,7 +240,7 @@
           },
           "annotations": {
             "summary": "The disk of {{ $labels.instance }} is slow",
-            "description": "Making log entries durable takes more than 100 ms. Every write waits for this on a majority of the coordinators."
+            "description": "Making log entries durable takes more than 100 ms. Every write has to wait until a majority of the coordinators have made it durable."
           }
         },
         {
@@ -252,7 +252,7 @@
           },
           "annotations": {
             "summary": "The leader changes often",
-            "description": "The disks or the network are too slow for raft.election_ms_min, or coordinators restart."
+            "description": "Either the disks or the network are too slow for the election timeout raft.election_ms_min, or coordinators keep restarting."
           }
         },
         {
@@ -300,7 +300,7 @@
           },
           "annotations": {
             "summary": "{{ $labels.instance }} panicked, which ended one {{ $labels.ended }}",
-            "description": "Everything else goes on. It is a bug: report it with the log of the coordinator, which says where."
+            "description": "The coordinator keeps running. A panic is a bug, so report it with the coordinator's log, which says where the panic happened."
           }
         }
       ]

@@ -25,31 +25,34 @@ const FIELD_BYTES_MAX: usize = 512;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Reason {
-    /// A field broke a rule.
+    /// A field of the request has an invalid value.
     InvalidField,
-    /// A limit was exceeded.
+    /// The request would exceed a limit, such as a maximum size or count.
     LimitExceeded,
-    /// A rule that spans records would be broken.
+    /// The request conflicts with the current state of other records. For example, it would remove
+    /// a pool's tenant that still has allocations.
     PreconditionFailed,
-    /// No quorum, no leader, or contact with it was lost.
+    /// The cluster has no quorum or no leader, or the coordinator has lost contact with the leader.
     NoQuorum,
-    /// A queue is full.
+    /// The coordinator refused the request because one of its queues is full.
     Overloaded,
-    /// The requested history has been compacted.
+    /// The requested changes are too old, and have been removed from the history.
     Compacted,
     /// The requested revision does not exist yet.
     FutureRevision,
     /// The session has ended.
     SessionExpired,
-    /// The sequence number is at or below the one that the session has acknowledged.
+    /// The write's sequence number is too old: the session has already acknowledged the response
+    /// for this number or a higher one.
     SerialTooOld,
-    /// The state that the plan was based on has changed.
+    /// The request was planned from records that have changed since, so it must be planned again.
     StalePlan,
-    /// The ownership epoch is not the newest.
+    /// The request carries a fencing token (epoch) that is not the current one.
     StaleEpoch,
-    /// There is not enough of a resource.
+    /// The pool or worker does not have enough of a resource for the request.
     CapacityExceeded,
-    /// The token or call belongs to another cluster, or to this one before a restore.
+    /// The call or its token belongs to another cluster, or dates from before this cluster was
+    /// restored from a backup.
     WrongCluster,
     /// The requested object does not exist.
     NotFound,
@@ -62,7 +65,7 @@ pub enum Reason {
     Unauthenticated,
     /// The caller lacks a required permission.
     PermissionDenied,
-    /// The store, or a prefix, would grow beyond its quota.
+    /// The write would make the store, or the keys below a prefix, exceed a quota.
     QuotaExceeded,
 }
 

@@ -2,44 +2,44 @@
 //!
 //! | alert | raised when |
 //! | --- | --- |
-//! | `member_unheard` | a member does not respond to the leader, except a learner that was stopped gracefully |
-//! | `fault_tolerance` | there are two voters, or the running members could [tolerate more failures](docs/operations/membership.md#fault-tolerance) |
-//! | `member_stands_still` | a voter responds, but acknowledges no new log entries |
-//! | `rival_cluster` | a restored or recovered cluster [runs, or has just tried to run](docs/operations/runbooks.md#two-clusters-meet), in the place of this one |
-//! | `separate_cluster` | a seed, or a coordinator that has this one as a seed, [belongs to an unrelated cluster](docs/operations/membership.md#coordinators-that-ran-alone) of the same name |
-//! | `state_differs` | a member's [state has diverged](docs/operations/runbooks.md#replicas-have-diverged) |
+//! | `member_unheard` | a coordinator does not respond to the leader. A learner that was stopped gracefully raises no alert |
+//! | `fault_tolerance` | the cluster has exactly two voters, or it could [tolerate more failures](docs/operations/membership.md#fault-tolerance) if you promoted a running learner or removed a dead voter |
+//! | `member_stands_still` | a voter responds to the leader, but acknowledges no new log entries although it is behind |
+//! | `rival_cluster` | this cluster has [met a rival](docs/operations/runbooks.md#two-clusters-meet): after a restore or recovery, another cluster runs in place of this cluster, or has just tried to |
+//! | `separate_cluster` | a seed, or a coordinator that lists a coordinator of this cluster as a seed, [belongs to an unrelated cluster](docs/operations/membership.md#coordinators-that-ran-alone) of the same name |
+//! | `state_differs` | a coordinator's copy of the data [differs from that of the others](docs/operations/runbooks.md#replicas-have-diverged) |
 //! | `disk_space` | a data directory is [low on space](docs/operations/runbooks.md#a-disk-is-full) |
-//! | `disk_error` | a member [could not read its checkpoint or log](docs/internals/storage.md#repair) in the last day, since its start |
-//! | `history_short` | with etcd's API: the [history](docs/guides/etcd.md#the-history) covers less than five minutes |
-//! | `store_quota`, `prefix_quota` | a [quota](docs/operations/quotas.md#monitoring), or the limit of a disk, is nearly exhausted |
+//! | `disk_error` | a coordinator [could not read its checkpoint or log](docs/internals/storage.md#repair) within the last day, and has not been restarted since |
+//! | `history_short` | etcd's API is turned on, and the [history](docs/guides/etcd.md#the-history) covers less than five minutes |
+//! | `store_quota`, `prefix_quota` | a [quota](docs/operations/quotas.md#monitoring) is nearly used up, or the store is nearly as large as a voter's disk can hold |
 //! | `security` | a certificate is invalid or [expires soon](docs/operations/certificates.md#expiry) |
 //! | `certificate_expiring` | a client or worker connects with a certificate that [expires soon](docs/operations/certificates.md#expiry) |
 //! | `access_denied` | a client [keeps retrying a call](docs/operations/security.md#denied-calls) that its roles do not allow |
 //! | `token_expiring` | a [token](docs/operations/security.md#rotating-a-token) expires within 14 days, or has expired in the last day |
 //! | `worker_down` | a lost worker has not returned, and no new worker of its service has replaced it |
-//! | `worker_load`, `worker_partitions` | a worker exceeds the threshold for load or for partitions |
-//! | `partition_unowned` | a partition [has had no owner](docs/operations/runbooks.md#partitions-are-unassigned) for too long. More than 4,096 of one set raise one alert, about the set |
+//! | `worker_load`, `worker_partitions` | a worker's reported utilization exceeds the setting `health_load_ppm_max`, or the worker owns more partitions than `worker_partitions_max` allows |
+//! | `partition_unowned` | a partition [has had no owner](docs/operations/runbooks.md#partitions-are-unassigned) for longer than `health_unowned_ms_max`. If more than 4,096 partitions of one set have this problem, a single alert is raised for the whole set |
 //! | `partition_crash_loop` | a partition's [owners keep dying](docs/concepts/ownership.md#crash-loops) |
 //! | `partition_failed` | owners [cannot load, serve or save](docs/concepts/ownership.md#loading-serving-failed) partitions of a set or network, or their tasks fail |
-//! | `worker_cannot_load` | a worker's [loads or tasks fail](docs/concepts/ownership.md#loading-serving-failed) while those of others succeed |
-//! | `state_lost` | an owner died or gave up with [unsaved state](docs/operations/runbooks.md#state-was-lost) in the last ten minutes |
+//! | `worker_cannot_load` | one worker [fails to load partitions or to run their tasks](docs/concepts/ownership.md#loading-serving-failed), while other workers succeed |
+//! | `state_lost` | a partition's [unsaved state](docs/operations/runbooks.md#state-was-lost) was lost in the last ten minutes, because its owner died or discarded the state |
 //! | `standby_missing` | partitions of a set or network have too few ready [standbys](docs/guides/standbys.md#operating) |
-//! | `moves_stalled` | failed moves have [closed the gate](docs/operations/balancing.md#the-gate), or a move has waited five minutes for another, for room or for a standby |
+//! | `moves_stalled` | so many moves have failed that [further moves must wait](docs/operations/balancing.md#the-gate), or a move has waited five minutes for an earlier move, for a worker with room, for resources or for a standby |
 //! | `partition_not_run` | a partition's owner [cannot run it](docs/concepts/ownership.md#workers-that-serve-some-networks) |
-//! | `worker_mass_loss` | [most of a large fleet](docs/concepts/ownership.md#mass-loss) has expired |
+//! | `worker_mass_loss` | the sessions of [most workers of a large fleet](docs/concepts/ownership.md#mass-loss) have expired |
 //! | `connection_unusable` | a connection [has been unusable](docs/operations/runbooks.md#connections-are-broken) for too long |
-//! | `pool_waiting` | an allocation [has waited](docs/operations/runbooks.md#a-pool-is-full) for too long |
-//! | `pool_lost` | a network names a pool that [its team has lost](docs/operations/security.md#losing-a-pool) |
-//! | `process_stuck` | a message or a write is retried for 10 s, a handler runs for 15 s (plus its `timeout_ms`), or a full queue blocks |
-//! | `source_failing` | a source cannot be opened or read, its command died, its offset is corrupt, or it has `shards` |
+//! | `pool_waiting` | an allocation [has waited](docs/operations/runbooks.md#a-pool-is-full) for longer than `health_waiting_ms_max` |
+//! | `pool_lost` | a shard set or network uses a pool, but its accounts have [lost the permission for that pool](docs/operations/security.md#losing-a-pool) |
+//! | `process_stuck` | a dataflow process has retried a message or a write for 10 s, its handler has run for 15 s longer than its `timeout_ms` (if any), or a full queue blocks the process |
+//! | `source_failing` | a dataflow source cannot be opened or read, its command has died, or its offset is corrupt. The alert is also raised if a source is given slices (`shards`), which sources do not support |
 //! | `source_lagging` | a source [falls further and further behind](docs/dataflow/messages.md#lag) |
-//! | `deployment_stalled` | a [pending change](docs/dataflow/messages.md#changing-a-running-network) makes no progress, or was rejected when it was due |
-//! | `link_failing` | a worker's [links](docs/concepts/connections.md#alerts) stay down or keep breaking, or messages wait for a process that runs nowhere |
-//! | `link_unknown` | neither end [reports](docs/concepts/connections.md#alerts) on a link that carries connections |
-//! | `partition_releasing` | a worker does not give up a partition. More than 4,096 of one set raise one alert, about the set |
-//! | `dead_letters_growing` | a message failed in the last minute |
-//! | `input_skipped` | a source had to skip input |
-//! | `output_dropped` | a program writes something that is almost a reply |
+//! | `deployment_stalled` | a [pending change](docs/dataflow/messages.md#changing-a-running-network) of a network makes no progress, or was rejected when the cluster tried to apply it |
+//! | `link_failing` | a worker's [links](docs/concepts/connections.md#alerts) stay down or keep breaking, or messages wait for a process that no worker runs |
+//! | `link_unknown` | a link carries connections, but neither of its two workers [reports](docs/concepts/connections.md#alerts) its state |
+//! | `partition_releasing` | a worker was asked to release a partition, and takes too long to do so. If more than 4,096 partitions of one set have this problem, a single alert is raised for the whole set |
+//! | `dead_letters_growing` | a message of a dataflow network failed in the last minute |
+//! | `input_skipped` | a dataflow source had to skip input, for example because messages were deleted before it read them |
+//! | `output_dropped` | a program in a dataflow network writes a malformed reply, such as one with a wrong id or with other text before it on the line |
 //! | `state_corrupt` | a deduplication record, a timer, a batch record or saved in-flight messages cannot be read |
 //!
 //! Each check is a pure function of its context, in a file named after its subject. To check
