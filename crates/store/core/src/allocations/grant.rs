@@ -181,7 +181,7 @@ pub struct Use {
     pub id: AllocationId,
     /// The last change of the allocation or its status that the worker has seen. A later one voids the report.
     pub basis: Revision,
-    /// The most that it uses from now on. Nothing ends the lease, and a revoked grant with it.
+    /// The most that it uses from now on. An empty amount ends the lease. Below feature level 13, it also ends a revoked grant.
     pub amount: Resources,
 }
 

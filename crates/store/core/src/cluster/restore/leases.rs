@@ -34,8 +34,8 @@ use crate::{
 
 /// The TTL assumed for sessions that the state does not know: the default of all clients.
 pub const UNKNOWN_TTL_MS: u64 = 10_000;
-/// A session with a longer TTL protects only its known keys. Otherwise one long lease would delay
-/// every lock.
+/// One of etcd's leases with a longer TTL protects only its known keys. Such a lease expires data more often than it guards a
+/// lock, and would delay every lock.
 const LOCK_WAIT_MS_MAX: u64 = 60_000;
 
 /// How long a new cluster delays its grants, in milliseconds from its start.
@@ -53,10 +53,11 @@ impl Waits {
     /// have acquired more since, and others may have been opened.
     #[must_use]
     pub fn of_stale(state: &State) -> Self {
-        let ttls = state.sessions().map(|(id, _)| ttl_ms(state, id));
         let known = Self::of_complete(state);
-        let short_ttls = ttls.filter(|it| *it <= LOCK_WAIT_MS_MAX);
-        let locks_ms = short_ttls.fold(known.locks_ms.max(UNKNOWN_TTL_MS), u64::max);
+        let sessions = state.sessions_after(None).map(|(_, session)| session);
+        let lockers = sessions.filter(|it| !is_lease(it) || it.ttl_ms <= LOCK_WAIT_MS_MAX);
+        let ttls = lockers.map(|it| it.ttl_ms);
+        let locks_ms = ttls.fold(known.locks_ms.max(UNKNOWN_TTL_MS), u64::max);
         let workers = state.records_of(Kind::Worker).filter_map(|(_, it)| match &it.value {
             Record::Worker(worker) if worker.state == WorkerState::Active => worker.session,
             _ => None,
@@ -79,8 +80,7 @@ impl Waits {
 /// Returns how long the holders of a cluster can act after it has stopped, in milliseconds. 0: it has opened no session since
 /// revision `began`, so it has never had a holder. The cost is linear in the state and the history.
 ///
-/// A rival does not know which keys are held, so it waits for the longest TTL of any. The exception is etcd's leases of over
-/// a minute, which expire data more often than they guard it.
+/// Any session may still take a lock before the cluster stops, so this is the time that a restore of the state would wait.
 #[must_use]
 pub fn holders_ttl_ms(state: &State, began: Revision) -> u64 {
     let opens_session = |it: &Change| it.key.kind == Kind::Session && it.previous.is_none();
@@ -91,14 +91,7 @@ pub fn holders_ttl_ms(state: &State, began: Revision) -> u64 {
     }
 
     let waits = Waits::of_stale(state);
-    let mut longest_ms = waits.locks_ms.max(waits.partitions_ms);
-    for (id, session) in state.sessions_after(None) {
-        let is_holder = state.bound_to(id).is_some_and(|keys| !keys.is_empty());
-        if is_holder && !is_lease(session) {
-            longest_ms = longest_ms.max(session.ttl_ms);
-        }
-    }
-    longest_ms
+    waits.locks_ms.max(waits.partitions_ms)
 }
 
 fn ttl_ms(state: &State, id: SessionId) -> u64 {

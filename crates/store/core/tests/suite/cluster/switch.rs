@@ -5,6 +5,7 @@ use quorate_core::{
     SessionId, Stamp, State, apply,
     fixtures::{accept, chain, empty_state, open_session, partition, put, register_worker},
     internal::{
+        etcd::EtcdCommand,
         is_evicted,
         restore::{Waits, holders_ttl_ms, last_write},
     },
@@ -89,9 +90,19 @@ fn a_cluster_has_had_no_holders_only_if_its_history_proves_it() {
     assert_eq!(holders_ttl_ms(&state, Revision(0)), 0);
     assert_eq!(holders_ttl_ms(&state.clone().without_history(), Revision(0)), 10_000);
 
-    let open = Command::OpenSession { ttl_ms: 300_000, label: "".into() };
-    let Reply::OpenSession { id, .. } = accept(&mut state, &open) else { panic!() };
-    assert_eq!(holders_ttl_ms(&state, Revision(0)), 10_000);
-    accept(&mut state, &lock(id));
+    accept(&mut state, &Command::OpenSession { ttl_ms: 300_000, label: "".into() });
     assert_eq!(holders_ttl_ms(&state, Revision(0)), 300_000);
+}
+
+#[test]
+fn locks_wait_for_every_known_session_except_long_leases_of_etcd() {
+    let mut state = newest_state();
+    for (id, ttl_seconds) in [(1, 60), (2, 3_000)] {
+        accept(&mut state, &Command::Etcd(EtcdCommand::Grant { id, ttl_seconds }));
+    }
+    assert_eq!(Waits::of_stale(&state).locks_ms, 60_000);
+
+    // It holds nothing in this state, but may have taken a lock afterwards.
+    accept(&mut state, &Command::OpenSession { ttl_ms: 600_000, label: "".into() });
+    assert_eq!(Waits::of_stale(&state).locks_ms, 600_000);
 }
