@@ -23,7 +23,7 @@ use super::{
     channel::Channel,
     job::Daemons,
     message::{Aborted, Ended, News, Request},
-    process::Arguments,
+    process::{Arguments, check_program},
     tree::{descendants, marked},
 };
 
@@ -113,6 +113,7 @@ impl Guard {
     }
 
     fn spawn(guarded: Guarded<'_>, stdin: BorrowedFd<'_>, stdout: Stdio) -> io::Result<Self> {
+        check_program()?;
         let (channel, theirs) = Channel::pair()?;
         channel.send_file(stdin)?;
         let Guarded { command, environment, hidden_variables, groups, until, grace, daemons } =
@@ -241,6 +242,21 @@ pub fn supervisor_of(guard: &Guard) -> Option<Pid> {
 mod tests {
     use super::{super::message::How, *};
     use crate::testing::cancelling;
+
+    #[tokio::test]
+    async fn a_program_that_cannot_be_a_guard_is_not_started_again() {
+        let guarded = Guarded {
+            command: &["true".into()],
+            environment: &[],
+            hidden_variables: &[],
+            groups: &[],
+            until: lease_time(),
+            grace: Duration::ZERO,
+            daemons: Daemons::Stop,
+        };
+        let error = Guard::start(guarded).unwrap_err();
+        assert!(error.to_string().contains("serve_if_guard"), "{error}");
+    }
 
     #[tokio::test]
     async fn what_was_heard_is_told_though_the_listener_was_called_away() {

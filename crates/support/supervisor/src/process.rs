@@ -11,6 +11,7 @@ use std::{
     os::fd::AsFd as _,
     path::PathBuf,
     process::ExitCode,
+    sync::atomic::{AtomicBool, Ordering},
     time::Duration,
 };
 
@@ -29,6 +30,9 @@ use super::{
 
 /// The internal first argument that makes a program run as a guard.
 pub(super) const GUARD: &str = "__guard";
+
+/// Whether this program has called [`serve_if_guard`], so that a copy of it can be a guard.
+static CAN_GUARD: AtomicBool = AtomicBool::new(false);
 
 /// The command-line arguments of a guard.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -73,6 +77,7 @@ impl Arguments {
 /// returns `None`. Call it first in `main`.
 #[must_use]
 pub fn serve_if_guard() -> Option<ExitCode> {
+    CAN_GUARD.store(true, Ordering::Relaxed);
     let arguments = Arguments::parse(env::args_os().skip(1))?;
     // Single-threaded: a guard waits for few things, and there may be many guards.
     let runtime = Builder::new_current_thread().enable_all().build();
@@ -85,6 +90,12 @@ pub fn serve_if_guard() -> Option<ExitCode> {
             ExitCode::FAILURE
         }
     })
+}
+
+/// Fails if a copy of this program would run its `main` again, instead of supervising a command.
+pub(super) fn check_program() -> io::Result<()> {
+    const HINT: &str = "a program that runs commands must call `serve_if_guard` first in `main`";
+    CAN_GUARD.load(Ordering::Relaxed).then_some(()).ok_or_else(|| io::Error::other(HINT))
 }
 
 /// Runs a command under a deadline.
