@@ -134,6 +134,7 @@ pub(super) async fn worker(
                     enrolled => break enrolled?,
                 }
             };
+            options.set = Some(found.name.clone());
             *set = found;
             worker
         }

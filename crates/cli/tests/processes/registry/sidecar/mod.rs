@@ -75,7 +75,11 @@ fn a_shard_is_prepared_handed_off_and_followed() {
     let owners = json!([{"partition": "s/0", "shard": 0, "worker": "s.b", "address": NOWHERE, "token": token}]);
     while follower.receives("map")["owners"] != owners {}
 
+    // A stop waits for the warm-up too, although only the other sidecar was started with that policy.
     b.sidecar.signal(Signal::TERM);
+    let prepare = a.receives("prepare");
+    assert_eq!(partition(&cluster)["state"], "assigned");
+    a.reply("ready", prepare);
     b.reply("released", b.receives("leaving"));
     b.sidecar.exits(0, "");
     a.reply("load", json!({"partition": a.receives("gained")["partition"], "load": 0.5}));
