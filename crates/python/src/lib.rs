@@ -29,6 +29,7 @@ mod runtime;
 mod session;
 mod shard_sets;
 mod shards;
+mod sigterm;
 mod singleton;
 mod standby;
 mod state;
@@ -57,6 +58,7 @@ mod _native {
         session::Session,
         shard_sets::ShardSets,
         shards::{Peer, Router, Shard, Shards, WarmUp},
+        sigterm::{catch_sigterm, end_by_sigterm},
         singleton::{Run, Singleton},
         standby::Standby,
         stateful::{CallQueue, StateCall, StatefulShards},

@@ -252,9 +252,48 @@ with copy.with_state(lambda *_: [], save, periodic_saves=False) as shards:
         route.state.append("last")
     time.sleep(600)
 """
+IN_THREAD = """
+import threading
+
+thread = threading.Thread(target=exec, args=({!r}, {{}}))
+thread.start()
+thread.join()
+"""
+TERMINATED = {
+    "loop": TERMINATED_ASYNC,
+    "sync": TERMINATED_SYNC,
+    "green": PATCH + TERMINATED_SYNC,
+    "loop in a thread": IN_THREAD.format(TERMINATED_ASYNC),
+    "sync in a thread": IN_THREAD.format(TERMINATED_SYNC),
+}
+SERVED_BEFORE = """
+import quorate.sync
+
+with quorate.sync.Client().shards("served", 1, address="a:1").with_state(lambda *_: 0, lambda *_: None):
+    pass
+"""
+TERMINATED_AFTERWARDS = """
+import multiprocessing, time
+
+context = multiprocessing.get_context("fork")
+started = context.Event()
+child = context.Process(target=lambda: (started.set(), time.sleep(600)))
+child.start()
+started.wait()
+child.terminate()
+child.join()
+print("child:", child.exitcode)
+time.sleep(600)
+"""
 
 
-@pytest.mark.parametrize("source", [TERMINATED_ASYNC, TERMINATED_SYNC, PATCH + TERMINATED_SYNC], ids=["loop", "sync", "green"])
+def test_sigterm_still_ends_a_program_and_its_child_after_a_thread_has_served(programs):
+    program = programs.python(IN_THREAD.format(SERVED_BEFORE) + TERMINATED_AFTERWARDS).says("child: -15")
+    program.process.terminate()
+    program.result(-signal.SIGTERM)
+
+
+@pytest.mark.parametrize("source", TERMINATED.values(), ids=TERMINATED)
 def test_an_unhandled_sigterm_saves_and_then_ends_the_program(programs, client, source):
     program = programs.python(source).says("serving")
     program.process.terminate()
