@@ -178,6 +178,7 @@ fn session_service(context: &Context, reader: Reader, writer: Writer) -> Session
         reader,
         writer,
         metrics: context.metrics.sessions.clone(),
+        gathering: Default::default(),
         shutdown: context.shutdown.clone(),
     }
 }

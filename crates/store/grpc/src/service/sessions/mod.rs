@@ -1,6 +1,9 @@
 //! `SessionService`: sessions (leases) that clients renew with keep-alives.
 
 pub(crate) mod evictions;
+pub(super) mod gathering;
+
+use std::time::Duration;
 
 use futures::{FutureExt as _, Stream, StreamExt as _, stream::BoxStream};
 use prometheus::IntGauge;
@@ -18,9 +21,11 @@ use quorate_replica::{
     header,
     outcome::{Fate, Unanswered},
 };
+use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming, async_trait};
 
+use self::gathering::Gathering;
 use super::{
     call::{
         caller::owns_sessions,
@@ -46,6 +51,7 @@ pub struct Sessions {
     /// Commits its writes.
     pub writer: Writer,
     pub(super) metrics: SessionMetrics,
+    pub(super) gathering: Gathering,
     pub(super) shutdown: CancellationToken,
 }
 
@@ -140,6 +146,14 @@ impl Sessions {
             let rejection = Rejection::limit("sessions", "sessions in a request", count, most);
             return Err(ErrorDetails::from(rejection).into());
         }
+
+        let streams = u32::try_from(self.metrics.streams.get()).unwrap_or(0);
+        let ttl_min_ms = self.coordinator.view().state.settings().session_ttl_ms_min;
+        let ttl_min = Duration::from_millis(ttl_min_ms);
+        if let Some(leaves_at) = self.gathering.join(Instant::now(), streams, ttl_min) {
+            sleep_until(leaves_at).await;
+        }
+
         let ended = self.renew(sessions, &identity).await?.into_iter().map(Into::into).collect();
         let header = header::of_view(self.coordinator.member_id(), &self.coordinator.view());
         Ok(v1::KeepAliveResponse { header: Some(header.into()), ended })
