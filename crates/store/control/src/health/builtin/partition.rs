@@ -1,8 +1,12 @@
 //! Health check for unowned partitions.
 
 use quorate_core::{
-    Partition, PartitionId, PartitionState, Severity, State,
-    internal::{replicas, shard_set::ShardSet, shell_word, unsettled},
+    Key, Partition, PartitionId, PartitionState, Severity, State,
+    internal::{
+        replicas,
+        shard_set::{self, ShardSet},
+        shell_word, unsettled_in,
+    },
 };
 use quorate_plan::internal::{ReasonCause, Reasons};
 
@@ -25,18 +29,27 @@ pub(super) fn unowned(context: &HealthContext, ages: &mut Ages) -> Findings {
     let max = state.settings().health_unowned_ms_max;
     let mut reasons = Reasons::of(state, context.now_ms(), Vec::new());
     let mut overdue = Vec::new();
-    for (key, record, partition) in unsettled::<Partition>(state) {
-        let Some(id) = key.as_partition() else { continue };
-        // The keys of a new shard are served by its parent, until that has split.
-        let parent = || replicas::of_partition(state, &id)?.parent;
-        if partition.state != PartitionState::Unassigned || parent().is_some() {
-            continue;
-        }
-        let age_ms = ages.of(context, record);
-        // The other holds have alerts of their own, and a restart grace is intended.
-        if age_ms > max && !reasons.holds().held.contains_key(&id) {
-            overdue.push(Overdue { id, partition, age_ms });
-        }
+    for name in shard_set::names(state) {
+        // Of a large set, only enough is read to tell whether it gets a single alert.
+        let enough = ShardSet::get(state, &name).map_or(usize::MAX, |_| FINDINGS_PER_SET_MAX + 1);
+        // No shard is older than its set. The first ones are read all the same, so that `ages` knows since when they wait.
+        let set = state.get(&Key::set(&name));
+        let is_new = set.is_some_and(|set| ages.since(context, set.created) <= max);
+
+        let unsettled = unsettled_in(state, &name).take(if is_new { enough } else { usize::MAX });
+        let found = unsettled.filter_map(|(key, record, partition)| {
+            let id = key.as_partition()?;
+            // The keys of a new shard are served by its parent, until that has split.
+            let parent = || replicas::of_partition(state, &id)?.parent;
+            if partition.state != PartitionState::Unassigned || parent().is_some() {
+                return None;
+            }
+            let age_ms = ages.of(context, record);
+            // The other holds have alerts of their own, and a restart grace is intended.
+            let is_overdue = age_ms > max && !reasons.holds().held.contains_key(&id);
+            is_overdue.then_some(Overdue { id, partition, age_ms })
+        });
+        overdue.extend(found.take(enough));
     }
 
     findings(state, &overdue, Severity::Critical, |one| message(&mut reasons, &one.id))
@@ -54,8 +67,9 @@ pub(super) fn findings(
         let first = &group[0];
         let set = &first.id.network;
         if group.len() > FINDINGS_PER_SET_MAX && ShardSet::get(state, set).is_some() {
-            let count = group.len();
-            let message = format!("{count} partitions are like {}: {}", first.id, describe(first));
+            let (id, problem) = (&first.id, describe(first));
+            let message =
+                format!("over {FINDINGS_PER_SET_MAX} partitions are like {id}: {problem}");
             let finding = Finding { value: first.age_ms, ..Finding::new(severity, message) };
             findings.insert(set.to_string(), finding);
             continue;

@@ -492,7 +492,23 @@ fn a_set_whose_partitions_all_load_for_over_a_minute_raises_a_warning() {
 fn a_large_set_without_workers_raises_one_alert() {
     let findings = find(partition::unowned, &with_set(5_000), 900_000);
     assert_eq!(found(&findings), [("s", Severity::Critical)]);
-    assert!(findings["s"].message.starts_with("5000 partitions are like s/t0: it has no owner"));
+    assert!(
+        findings["s"].message.starts_with("over 4096 partitions are like s/t0: it has no owner")
+    );
+}
+
+#[test]
+fn the_check_of_unowned_partitions_reads_only_a_part_of_a_large_set() {
+    let costs = |partitions: u32| {
+        let state = with_set(partitions);
+        [(2_000, 0), (900_000, 1)].map(|(now_ms, alerts)| {
+            let before = visited();
+            assert_eq!(find(partition::unowned, &state, now_ms).len(), alerts);
+            visited() - before
+        })
+    };
+    let (small, large) = (costs(5_000), costs(10_000));
+    assert!(large[0] < small[0] * 11 / 10 && large[1] < small[1] * 11 / 10, "{small:?} {large:?}");
 }
 
 #[test]
