@@ -35,6 +35,8 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::restored::Sighting;
 pub(crate) use self::separate::SeparateClusters;
+#[doc(hidden)]
+pub use crate::session::Overdue;
 use crate::{
     consensus::{
         Raft,
@@ -519,7 +521,7 @@ impl Store {
     /// Returns those of `sessions` that have been silent for half their time to live. Only the leader knows any.
     #[doc(hidden)]
     #[must_use]
-    pub fn overdue_sessions(&self, sessions: Vec<SessionId>) -> Vec<SessionId> {
+    pub fn overdue_sessions(&self, sessions: Vec<SessionId>) -> Overdue {
         self.parts.sessions.keeper().overdue(sessions)
     }
 

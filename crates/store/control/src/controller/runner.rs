@@ -22,7 +22,7 @@ use quorate_core::{
 };
 use quorate_plan::Strategies;
 use quorate_platform::log;
-use quorate_replica::{clock::Clock, periodic::Periodic};
+use quorate_replica::{clock::Clock, periodic::Periodic, store::Overdue};
 use quorate_storage::View;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -92,7 +92,7 @@ pub(super) trait Controller: Default + Send + Sync + 'static {
         &mut self,
         _state: &State,
         _now: Now,
-        _overdue: impl FnOnce(Vec<SessionId>) -> Vec<SessionId>,
+        _overdue: impl FnOnce(Vec<SessionId>) -> Overdue,
     ) {
     }
 

@@ -119,6 +119,11 @@ impl Deadlines {
         self.timers.get(&id).is_some_and(|timer| timer.heard + timer.allowed / 2 < now)
     }
 
+    /// Returns whether a session's expiry is in flight.
+    pub(super) fn is_expiring(&self, id: SessionId) -> bool {
+        self.timers.get(&id).is_some_and(|timer| timer.proposed)
+    }
+
     /// Renews `sessions`, and adds to `kept` those that have ended or are undecided.
     pub(super) fn keep(
         &mut self,

@@ -4,6 +4,7 @@
 //! more than [`CHUNK`] sessions at a time.
 
 use std::{
+    collections::BTreeSet,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicU64, Ordering},
@@ -51,6 +52,15 @@ const EXPIRIES_MAX: usize = 256;
 const AGAIN_AFTER: Duration = Duration::from_millis(200);
 /// How long to sleep without any deadline, unless the state changes.
 const IDLE_MAX: Duration = Duration::from_secs(3_600);
+
+/// The sessions whose keep-alives are overdue.
+#[derive(Debug, Default)]
+pub struct Overdue {
+    /// Those that have been silent for half their time to live.
+    pub silent: BTreeSet<SessionId>,
+    /// Those of them whose expiry has been proposed.
+    pub expiring: BTreeSet<SessionId>,
+}
 
 /// A cloneable handle to the leader's session timers.
 #[derive(Clone)]
@@ -107,11 +117,13 @@ impl Keeper {
     }
 
     /// Returns those of `sessions` whose keep-alives are overdue.
-    pub(crate) fn overdue(&self, mut sessions: Vec<SessionId>) -> Vec<SessionId> {
+    pub(crate) fn overdue(&self, sessions: Vec<SessionId>) -> Overdue {
         let now = Instant::now();
         let deadlines = self.lock();
-        sessions.retain(|id| deadlines.is_overdue(*id, now));
-        sessions
+        let silent: BTreeSet<_> =
+            sessions.into_iter().filter(|id| deadlines.is_overdue(*id, now)).collect();
+        let expiring = silent.iter().copied().filter(|id| deadlines.is_expiring(*id)).collect();
+        Overdue { silent, expiring }
     }
 
     /// Renews sessions as of now, and responds once a quorum has confirmed this leader.

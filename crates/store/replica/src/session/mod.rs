@@ -53,6 +53,7 @@ use crate::{
 };
 use keep_alives::KeepAlives;
 pub(crate) use keeper::Keeper;
+pub use keeper::Overdue;
 
 /// The dependencies of the session tasks.
 pub(crate) struct Parts {

@@ -20,6 +20,7 @@ use quorate_plan::{
     cluster::{ClusterView, Wish},
     internal::{Scope, Selection},
 };
+use quorate_replica::store::Overdue;
 
 use super::attempt::{Attempt, Failure, Waiting};
 use crate::controller::{
@@ -43,7 +44,7 @@ pub(super) struct Ledger {
     active: BTreeSet<Name>,
     /// Their sessions whose keep-alives are overdue. These get nothing: their workers are probably dead or cut off, and a grant
     /// would cost the state that the last owner may still have.
-    overdue: BTreeSet<SessionId>,
+    overdue: Overdue,
     /// Number of partitions that each worker owns, including those being released.
     owned: BTreeMap<Name, u64>,
     /// Cached input for placement.
@@ -64,7 +65,7 @@ impl Ledger {
             waiting: Waiting::new(),
             returning: BTreeSet::new(),
             active: BTreeSet::new(),
-            overdue: BTreeSet::new(),
+            overdue: Overdue::default(),
             owned: BTreeMap::new(),
             views: Followed::of(state),
             failures: BTreeMap::new(),
@@ -127,7 +128,7 @@ impl Ledger {
         &mut self,
         state: &State,
         now_ms: u64,
-        overdue: impl FnOnce(Vec<SessionId>) -> Vec<SessionId>,
+        overdue: impl FnOnce(Vec<SessionId>) -> Overdue,
     ) {
         let mut sessions = Vec::new();
         for selection in self.due_scopes(now_ms.max(state.time_ms())).values() {
@@ -136,15 +137,12 @@ impl Ledger {
             sessions.extend(active.filter_map(|worker| worker.session));
         }
 
-        self.overdue.clear();
-        if !sessions.is_empty() {
-            self.overdue.extend(overdue(sessions));
-        }
+        self.overdue = if sessions.is_empty() { Overdue::default() } else { overdue(sessions) };
     }
 
     /// Returns whether a partition may be waiting for a worker that is overdue.
     pub(super) fn awaits_keep_alive(&self) -> bool {
-        !self.waiting.is_empty() && !self.overdue.is_empty()
+        !self.waiting.is_empty() && !self.overdue.silent.is_empty()
     }
 
     /// Computes the next grants, scope by scope. `state` must be the one last passed to `follow`.
@@ -152,10 +150,8 @@ impl Ledger {
         let now_ms = now_ms.max(state.time_ms());
         let due = self.due_scopes(now_ms);
         self.postponed.retain(|scope, _| due.contains_key(scope));
-        // A new set is placed once it is whole, so that each worker gets its shards together.
-        let is_filling =
-            |scope: &Scope| matches!(scope, Scope::Sets(set) if is_filling(state, set));
-        let mut due: Vec<_> = due.into_iter().filter(|(scope, _)| !is_filling(scope)).collect();
+        let mut due: Vec<_> = due.into_iter().collect();
+        due.retain(|(scope, selection)| !self.awaits_more(state, scope, selection));
         let sizes = self.waiting_by_scope();
         due.sort_by_key(|(scope, _)| sizes.get(scope).copied());
 
@@ -181,6 +177,16 @@ impl Ledger {
         grants
     }
 
+    /// Returns whether commands are under way that leave more partitions of a scope without an owner: those that fill a new set, or
+    /// the expiries of its workers. They go first, so that each worker gets its shards in one message, and reports in one write.
+    fn awaits_more(&self, state: &State, scope: &Scope, selection: &Selection) -> bool {
+        let expiring = &self.overdue.expiring;
+        let is_expiring = |worker: &Worker| worker.session.is_some_and(|id| expiring.contains(&id));
+        matches!(scope, Scope::Sets(set) if is_filling(state, set))
+            || !expiring.is_empty()
+                && selection.live_workers(state).iter().any(|(_, worker)| is_expiring(worker))
+    }
+
     /// Returns the grants of a scope: those that an earlier pass has postponed, or else those of a new attempt.
     fn plan(
         &mut self,
@@ -190,12 +196,13 @@ impl Ledger {
         now_ms: u64,
     ) -> VecDeque<Grant> {
         let postponed = self.postponed.remove(scope);
-        let is_overdue = |grant: &Grant| self.overdue.contains(&grant.owner.session);
+        let is_overdue = |grant: &Grant| self.overdue.silent.contains(&grant.owner.session);
         if let Some(planned) = postponed.filter(|planned| !planned.iter().any(is_overdue)) {
             return planned;
         }
 
-        let attempt = Attempt::new(state, selection, &self.waiting, &self.owned, &self.overdue);
+        let silent = &self.overdue.silent;
+        let attempt = Attempt::new(state, selection, &self.waiting, &self.owned, silent);
         if self.failures.get(scope).is_some_and(|failure| attempt.repeats(failure, now_ms)) {
             return VecDeque::new();
         }

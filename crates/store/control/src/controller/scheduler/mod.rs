@@ -57,6 +57,7 @@ use quorate_plan::{
     cluster::ClusterView,
     internal::{Operation, Step, operations_in, scopes_with_operations, successors},
 };
+use quorate_replica::store::Overdue;
 
 use self::{grants::Ledger, standbys::Standbys};
 use super::runner::{Action, ActionCount, Batch, Controller, Now, Outcome, Pace, Plan};
@@ -118,7 +119,7 @@ impl Controller for Scheduler {
         &mut self,
         state: &State,
         now: Now,
-        overdue: impl FnOnce(Vec<SessionId>) -> Vec<SessionId>,
+        overdue: impl FnOnce(Vec<SessionId>) -> Overdue,
     ) {
         if let Some(ledger) = &mut self.ledger {
             ledger.check_sessions(state, now.unix_ms, overdue);

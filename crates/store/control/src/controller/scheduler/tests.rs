@@ -1,6 +1,6 @@
 //! The ledger follows what a look at everything finds, and its grants end where they should.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
 use quorate_core::{
@@ -10,6 +10,7 @@ use quorate_core::{
     fixtures::{accept, empty_state, name, open_session, put},
     internal::shard_set::{ShardSet, WorkerOptions},
 };
+use quorate_replica::store::Overdue;
 
 use super::grants::{Ledger, PASS_GRANTS_MAX};
 
@@ -370,4 +371,24 @@ fn a_small_set_does_not_wait_until_a_large_one_has_its_owners() {
     let mut owned: Vec<_> = owners(&state).into_values().collect();
     owned.sort_unstable();
     assert_eq!(owned, [5, 5, large / 2, large / 2]);
+}
+
+#[test]
+fn a_set_waits_for_the_proposed_expiries_of_its_own_workers_only() {
+    let mut state = empty_state();
+    accept(&mut state, &Command::RaiseLevel { to: quorate_core::Level::NEWEST });
+    served_set(&mut state, "one", 4);
+    served_set(&mut state, "other", 2);
+    let dead = state.worker(&name("one.a")).unwrap().session.unwrap();
+    let granted = |state: &State, expiring: &[SessionId]| {
+        let mut ledger = Ledger::of(state);
+        let expiring = BTreeSet::from_iter(expiring.iter().copied());
+        ledger.check_sessions(state, 1, |_| Overdue { silent: [dead].into(), expiring });
+        ledger.grants(state, 1).len()
+    };
+
+    assert_eq!(granted(&state, &[]), 6);
+    assert_eq!(granted(&state, &[dead]), 2);
+    accept(&mut state, &Command::CloseSession { id: dead });
+    assert_eq!(granted(&state, &[dead]), 6);
 }
