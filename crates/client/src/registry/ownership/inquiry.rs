@@ -1,6 +1,7 @@
 //! Asks the cluster about a worker's share, for as long as the lifecycle has a question.
 //!
-//! A worker that has its share and no failures asks nothing.
+//! A worker that has its share and no failures asks nothing. One that only waits for its share asks ever less often, since
+//! thousands may wait for minutes while large sets are placed.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -8,7 +9,7 @@ use futures::{FutureExt as _, future::BoxFuture};
 use quorate_core::{Name, SessionId, internal::policy::Share};
 use quorate_platform::log;
 use quorate_proto::Reason;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::{
     calls::get_share,
@@ -20,6 +21,9 @@ use crate::{call::log_limit::LogLimit, client::Client, error::Error, internal::w
 /// The pause before a question is repeated. It doubles each time.
 const PAUSE_MIN: Duration = Duration::from_millis(25);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
+/// A question that is not urgent waits for the age of the registration divided by this, if that is longer.
+const AGE_PER_PAUSE: u32 = 4;
+const PATIENT_PAUSE_MAX: Duration = Duration::from_secs(10);
 
 /// The questions of one session.
 pub(super) struct Inquiry {
@@ -27,23 +31,44 @@ pub(super) struct Inquiry {
     worker: Name,
     session: SessionId,
     asking: Option<BoxFuture<'static, (Question, Result<Answer, Error>)>>,
+    /// Whether the question in flight is urgent.
+    is_urgent: bool,
+    registered_at: Instant,
     pause: Duration,
     log: LogLimit,
 }
 
 impl Inquiry {
     pub(super) fn new(client: Client, worker: Name, session: SessionId) -> Self {
-        Self { client, worker, session, asking: None, pause: PAUSE_MIN, log: LogLimit::default() }
+        Self {
+            client,
+            worker,
+            session,
+            asking: None,
+            is_urgent: false,
+            registered_at: Instant::now(),
+            pause: PAUSE_MIN,
+            log: LogLimit::default(),
+        }
     }
 
-    pub(super) fn is_idle(&self) -> bool {
-        self.asking.is_none()
+    /// Returns whether a new question could replace the one in flight, if there is one.
+    pub(super) fn may_ask(&self) -> bool {
+        self.asking.is_none() || !self.is_urgent
     }
 
+    /// Asks after a pause. Only an urgent question replaces the one in flight.
     pub(super) fn ask(&mut self, question: Question) {
+        if self.asking.is_some() && !question.is_urgent {
+            return;
+        }
         let call = get_share(&self.client, &self.worker, self.session, &question.kept);
-        let pause = self.pause;
+        let mut pause = self.pause;
         self.pause = (2 * pause).min(PAUSE_MAX);
+        self.is_urgent = question.is_urgent;
+        if !question.is_urgent {
+            pause = (self.registered_at.elapsed() / AGE_PER_PAUSE).clamp(pause, PATIENT_PAUSE_MAX);
+        }
 
         let asking = async move {
             sleep(pause).await;

@@ -220,7 +220,7 @@ impl Holder {
         // The answer must take the reports into account, so they go first.
         if let Some(Registered { outbox, inquiry, .. }) = &mut self.registered
             && outbox.is_empty()
-            && inquiry.is_idle()
+            && inquiry.may_ask()
             && let Some(question) = self.lifecycle.question()
         {
             inquiry.ask(question);

@@ -39,6 +39,8 @@ pub(in crate::registry::ownership) struct Question {
     pub(in crate::registry::ownership) kept: Vec<(PartitionId, Epoch)>,
     /// The number of failures that the host has reported before.
     failures: u64,
+    /// False if the host only waits to hear that it has its share.
+    pub(in crate::registry::ownership) is_urgent: bool,
 }
 
 /// What the cluster answers.
@@ -82,7 +84,8 @@ impl Lifecycle {
         }
         let is_needed = !kept.is_empty()
             || (self.stop.is_none() && self.readiness.has_question(self.reports_loads));
-        is_needed.then_some(Question { kept, failures: self.readiness.failures })
+        let is_urgent = !kept.is_empty() || self.readiness.has_trouble();
+        is_needed.then_some(Question { kept, failures: self.readiness.failures, is_urgent })
     }
 
     pub(in crate::registry::ownership) fn answered(

@@ -46,7 +46,12 @@ impl Readiness {
     /// Returns whether an answer of the cluster could change it. `reports_loads` is false for a host that is ready from the start.
     pub(super) fn has_question(&self, reports_loads: bool) -> bool {
         let is_starting = reports_loads && !(self.has_settled && self.has_started);
-        is_starting || self.is_blamed || !self.failed.is_empty() || self.answered < self.failures
+        is_starting || self.has_trouble()
+    }
+
+    /// Returns whether it has failures that the cluster has yet to judge or to forgive.
+    pub(super) fn has_trouble(&self) -> bool {
+        self.is_blamed || !self.failed.is_empty() || self.answered < self.failures
     }
 
     /// Takes the answer to a question that was asked after this number of failures.
