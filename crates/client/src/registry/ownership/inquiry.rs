@@ -33,9 +33,27 @@ pub(super) struct Inquiry {
     asking: Option<BoxFuture<'static, (Question, Result<Answer, Error>)>>,
     /// Whether the question in flight is urgent.
     is_urgent: bool,
-    registered_at: Instant,
-    pause: Duration,
+    pauses: Pauses,
     log: LogLimit,
+}
+
+/// Chooses the pause before each question. Pure.
+struct Pauses {
+    registered_at: Instant,
+    backoff: Duration,
+}
+
+impl Pauses {
+    fn since(registered_at: Instant) -> Self {
+        Self { registered_at, backoff: PAUSE_MIN }
+    }
+
+    fn next(&mut self, is_urgent: bool, now: Instant) -> Duration {
+        let backoff = self.backoff;
+        self.backoff = (2 * backoff).min(PAUSE_MAX);
+        let patient = (now - self.registered_at) / AGE_PER_PAUSE;
+        if is_urgent { backoff } else { patient.clamp(backoff, PATIENT_PAUSE_MAX) }
+    }
 }
 
 impl Inquiry {
@@ -46,8 +64,7 @@ impl Inquiry {
             session,
             asking: None,
             is_urgent: false,
-            registered_at: Instant::now(),
-            pause: PAUSE_MIN,
+            pauses: Pauses::since(Instant::now()),
             log: LogLimit::default(),
         }
     }
@@ -63,12 +80,8 @@ impl Inquiry {
             return;
         }
         let call = get_share(&self.client, &self.worker, self.session, &question.kept);
-        let mut pause = self.pause;
-        self.pause = (2 * pause).min(PAUSE_MAX);
+        let pause = self.pauses.next(question.is_urgent, Instant::now());
         self.is_urgent = question.is_urgent;
-        if !question.is_urgent {
-            pause = (self.registered_at.elapsed() / AGE_PER_PAUSE).clamp(pause, PATIENT_PAUSE_MAX);
-        }
 
         let asking = async move {
             sleep(pause).await;
@@ -95,5 +108,26 @@ impl Inquiry {
             log::warn!(worker = %self.worker, %error, "cannot ask for the worker's share");
         }
         Some((question, Answer { share: Share::Unplanned, states: BTreeMap::new() }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_long_wait_for_the_share_slows_the_questions_down() {
+        let start = Instant::now();
+        let (mut pauses, mut now, mut asked) = (Pauses::since(start), start, Vec::new());
+        while now - start < Duration::from_secs(120) {
+            let pause = pauses.next(false, now);
+            assert!(now - start > Duration::from_secs(2) || pause <= PAUSE_MAX);
+            asked.push(pause);
+            now += pause;
+        }
+
+        assert_eq!((asked[0], asked[asked.len() - 1]), (PAUSE_MIN, PATIENT_PAUSE_MAX));
+        assert!(asked.len() < 35, "{asked:?}");
+        assert_eq!(pauses.next(true, now), PAUSE_MAX);
     }
 }
