@@ -352,8 +352,7 @@ class StatefulShards:
     The end of the `with` saves every shard, and waits for as long as that can still succeed. It raises `Unavailable` if any
     state was lost, then or earlier, unless `lost` has returned that loss.
 
-    If the main thread enters it and the program has no handler for SIGTERM, that signal saves the shards before it ends the
-    process.
+    If the program has no handler for SIGTERM, that signal saves the shards before it ends the process.
     """
 
     def __init__(self, serve: Callable[[], Any], functions: dict[str, Callable[..., Any]]) -> None:
