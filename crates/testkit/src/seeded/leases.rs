@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use quorate_core::{Command, Entry, Key, Operation, Record, Reply, SessionId, Transaction};
+use quorate_core::{
+    Command, Entry, Key, Operation, Record, Reply, SessionId, Transaction,
+    internal::etcd::EtcdCommand,
+};
 use tokio::time::Instant;
 
 use super::{
@@ -41,7 +44,11 @@ fn nothing_is_granted_until_known_and_unknown_leases_have_expired() {
         scenario(seed, 3, async |world| {
             world.start(&[1, 2, 3]);
             world.settle(&[1, 2, 3], &[]).await;
-            let former = open(world, 1, 90_000).await;
+            // A long lease of etcd's API is the only session that does not lengthen the wait for other keys.
+            let grant = Command::Etcd(EtcdCommand::Grant { id: 0, ttl_seconds: 90 });
+            commit(world, 1, grant).await.unwrap();
+            let view = world.coordinator(1).unwrap().view();
+            let (former, _) = view.state.sessions_after(None).last().unwrap();
             commit(world, 1, bind("known", former)).await.unwrap();
             world.check_data(&[1]).await;
             let backup = Box::new(world.coordinator(1).unwrap().view().state.clone());
