@@ -97,6 +97,11 @@ pub(crate) fn compare_except(
             for worker in shown.iter_mut().filter_map(Value::as_object_mut) {
                 worker.retain(|field, _| !field.ends_with("load_ppm"));
             }
+        } else if line.starts_with("snapshot restore") {
+            // Releases up to 0.6.0 let locks ignore a TTL above 60 s. In their backups, a worker has the longest one.
+            for restored in shown.iter_mut().filter(|it| it.get("lock_wait_ms").is_some()) {
+                restored["lock_wait_ms"] = restored["partition_wait_ms"].clone();
+            }
         } else if line == "status" {
             // These change when the feature level is raised. `store::compare_state` checks them.
             for (status, was) in today.iter_mut().zip(&shown) {
