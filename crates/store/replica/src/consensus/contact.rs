@@ -26,7 +26,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{Raft, acknowledgements::Acknowledgements, leading_term};
+use super::{Raft, acknowledgements::Acknowledgements, leading_term, tally::Tally};
 use crate::{
     tasks::Tasks,
     transport::{PeerError, PeerErrorKind},
@@ -73,6 +73,8 @@ pub(crate) struct LeaderLiveness {
     is_abstaining: AtomicBool,
     /// Since a leader was last heard: the term in which another candidate may go first, and until when.
     yielded: Mutex<Option<(u64, Instant)>>,
+    /// The votes in this member's latest attempt to replace a leader.
+    pub(super) tally: watch::Sender<Tally>,
     /// Whether this member waits beside a rival cluster.
     is_suspended: AtomicBool,
     suspension_changed: Notify,
@@ -97,6 +99,7 @@ impl LeaderLiveness {
             tolerated_until: Mutex::default(),
             is_abstaining: AtomicBool::new(false),
             yielded: Mutex::default(),
+            tally: watch::Sender::default(),
             is_suspended: AtomicBool::new(false),
             suspension_changed: Notify::new(),
         }

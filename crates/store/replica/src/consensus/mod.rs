@@ -136,6 +136,7 @@ pub(crate) mod stall;
 pub(crate) mod step_down;
 pub(crate) mod succession;
 pub(crate) mod takeover;
+mod tally;
 pub(crate) mod ticker;
 pub(crate) mod transfer;
 mod wire;

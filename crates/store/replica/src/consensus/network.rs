@@ -196,7 +196,11 @@ impl RaftNetworkV2<TypeConfig> for Network {
     ) -> RpcResult<VoteResponse<TypeConfig>> {
         let message = wire::to_vote_request(&request, self.header);
         let answer = within(option.hard_ttl(), self.voting.vote(message)).await;
-        answer.and_then(wire::vote_response).map_err(rpc_error)
+        let response = answer.and_then(wire::vote_response).map_err(rpc_error)?;
+
+        let tally = &self.parts.heard.tally;
+        tally.send_modify(|tally| tally.record(request.vote, self.header.to, response.vote));
+        Ok(response)
     }
 
     async fn pre_vote(

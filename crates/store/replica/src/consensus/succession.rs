@@ -18,6 +18,7 @@
 //!
 //! Voters ask for pre-votes in the order of their ids. With distant members or slow disks, their campaigns overlap all the
 //! same. So a voter that grants a pre-vote to a lower id, or casts a vote, gives that election time to end.
+//! If two voters become candidates at the same moment anyway, they see the split vote in each other's responses, and start over.
 //!
 //! Invariant: a leader that a majority hears is not deposed. Those voters reject the pre-vote, so
 //! no term is incremented.
@@ -34,7 +35,7 @@ use quorate_storage::{TypeConfig, Vote};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::{Raft, contact::LeaderLiveness, membership::Members, step_down::NOBODY};
+use super::{Raft, contact::LeaderLiveness, membership::Members, step_down::NOBODY, tally::Tally};
 use crate::transport::Lane;
 use quorate_platform::log;
 
@@ -205,7 +206,8 @@ impl Succession {
 
         // An election is in progress, and the next term would void it.
         if vote != lost.vote && vote.leader_id.voted_for != NOBODY {
-            sleep(Duration::from_millis(raft.config().election_timeout_min)).await;
+            let election = Duration::from_millis(raft.config().election_timeout_min);
+            drop(timeout(election, self.split_vote(vote, lost.id)).await);
         }
 
         // The other voters also need a moment to detect the failure.
@@ -222,6 +224,16 @@ impl Succession {
             sleep(pause * (before + 1)).await;
         }
         Some(())
+    }
+
+    /// Waits until the responses to this member's campaign show that nobody can win the term of `vote` without `lost`.
+    async fn split_vote(&self, vote: Vote, lost: MemberId) {
+        let config = self.members.raft.server_metrics().borrow_watched().membership_config.clone();
+        let voter_sets = config.membership().get_joint_config();
+        let mut tally = self.heard.tally.subscribe();
+        let is_split = |tally: &Tally| tally.is_split(vote.leader_id.term, voter_sets, lost.get());
+        // This cannot fail, since `self` owns the sender.
+        drop(tally.wait_for(is_split).await);
     }
 
     /// Whether `lost` transferred leadership, and its successor may still be heard in time. A
