@@ -208,7 +208,7 @@ impl DedupSession {
             let clock = client.config().clock.clone();
             // No local expiry is needed here: the cluster reports when the session has ended.
             let lease = Arc::new(Lease::new(id, clock.now(), None, clock));
-            client.keeper().keep(lease.clone(), ttl);
+            client.keeper().keep(lease.clone(), ttl, lease.now());
             lease
         });
     }

@@ -84,11 +84,14 @@ impl Keeper {
         Self { link, kept: Arc::default() }
     }
 
-    /// Starts renewing a session. Must be called within a runtime.
-    pub(crate) fn keep(&self, lease: Arc<Lease>, ttl: Duration) {
+    /// Starts renewing a session whose lease counts from the clock reading `sent_at`. Must be called within a runtime.
+    pub(crate) fn keep(&self, lease: Arc<Lease>, ttl: Duration, sent_at: Duration) {
         let interval = ttl / INTERVALS_PER_TTL;
+        // A busy cluster is slow to open sessions, and that time is already gone from the lease.
+        let age = lease.now().saturating_sub(sent_at);
+        let due = Instant::now() + interval.saturating_sub(age);
+
         let mut table = self.kept.table.lock();
-        let due = Instant::now() + interval;
         table.sessions.insert(lease.id(), KeptSession { lease, interval, due });
         // The task also ends when its runtime shuts down.
         if table.task.as_ref().is_none_or(JoinHandle::is_finished) {

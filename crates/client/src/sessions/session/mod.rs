@@ -137,7 +137,7 @@ impl Client {
         let margin = margin.unwrap_or_else(|| (ttl / 10).max(MARGIN_MIN));
         let clock = self.config().clock.clone();
         let lease = Arc::new(Lease::new(id, sent_at, Some(validity(ttl, margin)), clock));
-        self.keeper().keep(lease.clone(), ttl);
+        self.keeper().keep(lease.clone(), ttl, sent_at);
         let (client, places) = (self.clone(), AtomicU64::new(0));
         Session(Arc::new(SessionState { client, lease, ttl, places }))
     }

@@ -91,6 +91,7 @@ struct Script {
 struct Sessions {
     opened: Mutex<u64>,
     refusals: Mutex<VecDeque<Status>>,
+    open_delay: Mutex<Option<Duration>>,
     kept: Mutex<Vec<(Instant, v1::KeepAliveRequest)>>,
     behaviour: Mutex<Behaviour>,
     ended: Mutex<Vec<v1::SessionId>>,
@@ -173,6 +174,11 @@ impl Coordinator {
     /// The next attempts to open a session fail with these statuses.
     pub(crate) fn refuse_to_open(&self, statuses: impl IntoIterator<Item = Status>) {
         self.script.sessions.refusals.lock().extend(statuses);
+    }
+
+    /// Responds this late to each attempt to open a session.
+    pub(crate) fn delay_opening(&self, delay: Duration) {
+        *self.script.sessions.open_delay.lock() = Some(delay);
     }
 
     /// Refuses all probes from now on.
@@ -498,6 +504,10 @@ impl session::SessionService for Script {
     ) -> Result<Response<v1::OpenSessionResponse>, Status> {
         let request = request.into_inner();
         self.asked.lock().push((Asked::Open(request.clone()), None));
+        let delay = *self.sessions.open_delay.lock();
+        if let Some(delay) = delay {
+            tokio::time::sleep(delay).await;
+        }
         if let Some(status) = self.sessions.refusals.lock().pop_front() {
             return Err(status);
         }

@@ -47,6 +47,16 @@ async fn a_session_is_opened_kept_alive_and_closed() {
 }
 
 #[tokio::test(crate = "simulated")]
+async fn a_session_that_was_slow_to_open_is_renewed_before_its_lease_ends() {
+    let one = Coordinator::new([]);
+    one.delay_opening(Duration::from_millis(1_800));
+    let client = without_deduplication(&[one.endpoint()]);
+    let session = client.open_session(SessionOptions::new(Duration::from_secs(3))).await.unwrap();
+    tokio::time::sleep(TTL).await;
+    assert!(session.is_valid());
+}
+
+#[tokio::test(crate = "simulated")]
 async fn the_keep_alives_of_many_sessions_are_batched() {
     let one = Coordinator::new([]);
     let client = client(&[one.endpoint()]);
