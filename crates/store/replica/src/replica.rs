@@ -11,7 +11,7 @@ pub mod seeded;
 
 use std::{sync::Arc, time::Duration};
 
-use futures::future::BoxFuture;
+use futures::{FutureExt as _, future::BoxFuture};
 use quorate_core::{Level, MemberId};
 use quorate_storage::{
     Disk, Executor, Fatal, MemberAddress, OpenError, Options, Published, SimulatedBarrier, Started,
@@ -311,6 +311,8 @@ impl Replica {
         let seeds = self.seeded.as_ref().map(|seeded| seeded.context.clone());
         let lifecycle = self.lifecycle.get_or_init(|| Lifecycle::new(&store, seeds, &self.stop));
         self.tasks.spawn(lifecycle.clone().run());
+        let withdrawing = store.clone().withdraw_while_diverged();
+        self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(withdrawing).map(drop));
         Ok(store)
     }
 

@@ -4,6 +4,7 @@
 //! each call to the responsible part of consensus, waits while there is no leader, and retries what
 //! was definitely not applied. It must not depend on who the caller is.
 
+mod divergence;
 mod membership;
 mod peers;
 mod restored;
@@ -21,7 +22,8 @@ use std::{
 use futures::TryFutureExt as _;
 use openraft::{Instant as _, ServerState, async_runtime::watch::WatchReceiver};
 use quorate_core::{
-    ClusterId, Level, LogIndex, MemberId, Request, Revision, SessionId, Stamp, Term, apply_request,
+    ClusterId, Key, Level, LogIndex, MemberId, Request, Revision, SessionId, Stamp, Term,
+    apply_request,
     store::mutation::{Mutation, planted},
 };
 use quorate_platform::backoff::Backoff;
@@ -33,8 +35,8 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-pub use self::restored::Sighting;
 pub(crate) use self::separate::SeparateClusters;
+pub use self::{divergence::STATE_DIFFERS, restored::Sighting};
 #[doc(hidden)]
 pub use crate::session::Overdue;
 use crate::{
@@ -98,11 +100,13 @@ pub(crate) struct Parts {
 pub struct Store {
     parts: Opaque<Parts>,
     published: Arc<Published>,
+    divergence_alert: Arc<Key>,
 }
 
 impl Store {
     pub(crate) fn new(parts: Parts, published: Arc<Published>) -> Self {
-        Self { parts: Opaque::new(parts), published }
+        let divergence_alert = Arc::new(divergence::alert_key(parts.me));
+        Self { parts: Opaque::new(parts), published, divergence_alert }
     }
 
     /// Returns this coordinator's member id.
@@ -376,7 +380,7 @@ impl Store {
     /// Waits until the local state satisfies `freshness`, and returns its newest view.
     ///
     /// # Errors
-    /// Fails with [`Unanswered`] if that freshness is not reached by the deadline.
+    /// Fails with [`Unanswered`] if that freshness is not reached by the deadline, or if this member has diverged.
     pub async fn read(
         &self,
         freshness: Freshness,
@@ -384,15 +388,17 @@ impl Store {
     ) -> Result<Arc<View>, Unanswered> {
         self.parts.reads_asked.fetch_add(1, Ordering::Relaxed);
         self.wait_until_serving(deadline).await?;
-        match freshness {
-            Freshness::Local => Ok(self.view()),
-            Freshness::AtLeast(revision) => self.wait_for_revision(revision, deadline).await,
-            Freshness::Linearizable if planted(Mutation::StaleRead) => Ok(self.view()),
+        let view = match freshness {
+            Freshness::Local => self.view(),
+            Freshness::AtLeast(revision) => self.wait_for_revision(revision, deadline).await?,
+            Freshness::Linearizable if planted(Mutation::StaleRead) => self.view(),
             Freshness::Linearizable => {
                 let index = self.read_index(deadline).await?;
-                self.wait_for_index(index, deadline).await
+                self.wait_for_index(index, deadline).await?
             }
-        }
+        };
+        self.check_not_diverged(&view)?;
+        Ok(view)
     }
 
     /// Returns a read index: a log index that covers every write acknowledged, by any coordinator,

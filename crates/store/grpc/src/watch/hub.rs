@@ -73,6 +73,8 @@ pub(super) enum Ended {
     NoContact,
     /// This coordinator hears its leader, but gets no log entries.
     Starved,
+    /// This coordinator's state differs from that of the others.
+    Diverged,
     /// This coordinator is stopping.
     Stopping,
 }
@@ -224,6 +226,7 @@ impl Hub {
         let message = match ended {
             Ended::NoContact => "this coordinator has lost contact with the quorum",
             Ended::Starved => "replication to this coordinator has stalled",
+            Ended::Diverged => "this coordinator's state differs from that of the others",
             Ended::Stopping => "this coordinator is shutting down",
         };
         let leader = self.coordinator.status().leader;
@@ -277,7 +280,8 @@ impl Pacer {
         self.applied.mark_unchanged();
         let in_contact = *self.contact.borrow_and_update();
         let starved = self.starved.borrow_and_update().then_some(Ended::Starved);
-        hub.announce(if in_contact { starved } else { Some(Ended::NoContact) });
+        let diverged = hub.coordinator.store().has_diverged().then_some(Ended::Diverged);
+        hub.announce(if in_contact { diverged.or(starved) } else { Some(Ended::NoContact) });
         hub.dispatch().await;
 
         let is_followed = hub.ticks.receiver_count() > 0;

@@ -56,6 +56,9 @@ impl Hub {
         if *self.coordinator.store().starved().borrow() {
             return Err(self.ending(Ended::Starved));
         }
+        if self.coordinator.store().has_diverged() {
+            return Err(self.ending(Ended::Diverged));
+        }
         let serving = self.coordinator.store().wait_until_serving(deadline).await;
         serving.map_err(|unanswered| status::read(&unanswered))?;
 

@@ -9,11 +9,14 @@ use std::{
 use quorate_control::coordinator::Coordinator;
 use quorate_core::{
     Command, Key, Kind, MemberId, Name, NoticeKind, Operation, Record, RegisterWorker, Reply,
-    Resources, Revision, State, Transaction, streams::notice,
+    Resources, Revision, Severity, State, Transaction, streams::notice,
 };
-use quorate_node::health::{Checks, Findings, HealthCheck, HealthContext};
+use quorate_grpc::service::is_serving;
+use quorate_node::health::{Checks, Finding, Findings, HealthCheck, HealthContext};
+use quorate_proto::v1::{self, watch_service_client::WatchServiceClient};
+use quorate_replica::store::STATE_DIFFERS;
 use quorate_storage::Mark;
-use quorate_testkit::{SimCluster, SimOptions, put};
+use quorate_testkit::{SimCluster, SimOptions, internal::simulated, put};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::SECOND;
@@ -173,5 +176,64 @@ async fn states_are_compared_after_the_same_entries() {
     }
     let seen = coordinator.health_activity().counts().checks;
     assert!(seen[&name("state_differs")].passed > 0 && seen[&name("state_differs")].found == 0);
+    cluster.shutdown().await;
+}
+
+/// Stands for the comparison of states, since no member can be made to diverge.
+#[derive(Clone, Default)]
+struct Accuses(Arc<Mutex<Option<MemberId>>>);
+
+#[async_trait::async_trait]
+impl HealthCheck for Accuses {
+    fn name(&self) -> Name {
+        name(STATE_DIFFERS)
+    }
+
+    async fn check(&self, _: &HealthContext) -> Result<Findings, String> {
+        let finding = |id: MemberId| (id.to_string(), Finding::new(Severity::Critical, "differs"));
+        Ok(self.0.lock().unwrap().map(finding).into_iter().collect())
+    }
+}
+
+#[tokio::test(crate = "simulated")]
+async fn a_diverged_leader_hands_over_and_serves_no_reads_or_streams_until_the_alert_clears() {
+    let accused = Accuses::default();
+    let checks = Checks::none().with(accused.clone());
+    let cluster = SimCluster::start(SimOptions { checks, ..SimOptions::default() }).await.unwrap();
+    let diverged = cluster.leader(10 * SECOND).await.unwrap();
+    let coordinator = cluster.coordinator(diverged).unwrap();
+    let (alone, of_all) = (cluster.client_through(diverged), cluster.client());
+    of_all.put("k", "v").await.unwrap();
+    let mut channel = WatchServiceClient::new(cluster.channel(diverged));
+    let mut stream = channel.watch(v1::WatchRequest::default()).await.unwrap().into_inner();
+
+    *accused.0.lock().unwrap() = Some(diverged);
+    let ended = loop {
+        match timeout(60 * SECOND, stream.message()).await.unwrap() {
+            Ok(message) => assert!(message.is_some()),
+            Err(status) => break status,
+        }
+    };
+    assert!(ended.message().contains("state differs"), "{ended}");
+    sleep(5 * SECOND).await;
+    assert!(!is_serving(coordinator));
+    assert_ne!(cluster.leader(SECOND).await.unwrap(), diverged);
+    for read in [alone.get("k"), alone.get("k").local()] {
+        let refused = read.await.unwrap_err();
+        assert!(refused.to_string().contains("state differs"), "{refused}");
+    }
+    assert!(of_all.get("k").await.unwrap().value.is_some());
+
+    // It still counts for the quorum.
+    let leader = cluster.leader(SECOND).await.unwrap();
+    let third = cluster.members().find(|id| ![leader, diverged].contains(id)).unwrap();
+    cluster.network().partition(&[third], &[leader, diverged]);
+    done(cluster.coordinator(leader).unwrap(), put("k", "w")).await;
+    cluster.network().heal();
+
+    *accused.0.lock().unwrap() = None;
+    sleep(60 * SECOND).await;
+    assert!(is_serving(coordinator));
+    assert!(alone.get("k").await.unwrap().value.is_some());
     cluster.shutdown().await;
 }

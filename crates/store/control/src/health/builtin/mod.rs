@@ -7,7 +7,7 @@
 //! | `member_stands_still` | a voter responds to the leader, but acknowledges no new log entries although it is behind |
 //! | `rival_cluster` | this cluster has [met a rival](docs/operations/runbooks.md#two-clusters-meet): after a restore or recovery, another cluster runs in place of this cluster, or has just tried to |
 //! | `separate_cluster` | a seed, or a coordinator that lists a coordinator of this cluster as a seed, [belongs to an unrelated cluster](docs/operations/membership.md#coordinators-that-ran-alone) of the same name |
-//! | `state_differs` | a coordinator's copy of the data [differs from that of the others](docs/operations/runbooks.md#replicas-have-diverged) |
+//! | `state_differs` | a coordinator's copy of the data [differs from that of the others](docs/operations/runbooks.md#replicas-have-diverged). That coordinator then serves no reads |
 //! | `disk_space` | a data directory is [low on space](docs/operations/runbooks.md#a-disk-is-full) |
 //! | `disk_error` | a coordinator [could not read its checkpoint or log](docs/internals/storage.md#repair) within the last day, and has not been restarted since |
 //! | `history_short` | etcd's API is turned on, and the [history](docs/guides/etcd.md#the-history) covers less than five minutes |

@@ -1,7 +1,7 @@
 //! Health check for replica divergence.
 //!
 //! Everything else relies on identical states. Divergence means a software or hardware fault, and
-//! is not repaired automatically.
+//! is not repaired automatically. A member that the alert names stops serving reads.
 //!
 //! Invariants: a member is reported only if a majority of all members contradicts it, and is
 //! cleared once it agrees with a majority. Without a majority, the finding lists the states and
@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use async_trait::async_trait;
 use quorate_core::{Alert, AlertContent, LogIndex, MemberId, Name, Revision, Severity, StateHash};
-use quorate_replica::members::Standing;
+use quorate_replica::{members::Standing, store::STATE_DIFFERS};
 use quorate_storage::Mark;
 
 use crate::health::check::{Finding, Findings, HealthCheck, HealthContext};
@@ -25,7 +25,7 @@ pub(super) struct StateDiffers;
 #[async_trait]
 impl HealthCheck for StateDiffers {
     fn name(&self) -> Name {
-        Name::new("state_differs").expect("the text is a valid name")
+        Name::new(STATE_DIFFERS).expect("the text is a valid name")
     }
 
     async fn check(&self, context: &HealthContext) -> Result<Findings, String> {
