@@ -49,7 +49,7 @@ pub(super) fn families(health: &HealthCounts) -> Vec<MetricFamily> {
         ),
         counter(
             "quorate_health_webhook_sent_total",
-            "Alerts that this coordinator posted to health.webhook_url as the leader.",
+            "Alerts that this coordinator posted to health.webhook_url.",
             health.webhook.sent,
         ),
         counter(

@@ -291,7 +291,7 @@ impl Default for Log {
 /// metrics. Which checks run, and how often, are cluster settings in the same section.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Health {
-    /// URL to which this coordinator posts raised and cleared alerts while it is the leader:
+    /// URL to which this coordinator posts raised and cleared alerts while it is the leader, and its own outages:
     /// `http://host:port/path`. Empty disables the webhook.
     pub webhook_url: String,
     /// Timeout of one delivery attempt, in milliseconds.

@@ -102,3 +102,27 @@ async fn a_hung_receiver_delays_neither_alerts_nor_a_stop() {
     node.shutdown().await;
     assert!(began.elapsed() < Duration::from_secs(5), "it took {:?}", began.elapsed());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn a_lost_quorum_is_posted_although_no_alert_can_be_raised() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
+    let ports = [Listeners::local().await.unwrap(), Listeners::local().await.unwrap()];
+    let members = [ports[0].member(MemberId(1)).unwrap(), ports[1].member(MemberId(2)).unwrap()];
+    let starting = ports.into_iter().enumerate().map(|(index, ports)| {
+        let mut config = Config::local(members[index].id, &members, dirs[index].path());
+        config.health.webhook_url = format!("http://{}/x", listener.local_addr().unwrap());
+        let environment = Environment::of_machine(&config).unwrap();
+        Node::start_in(config, ports, Environment { checks: Checks::none(), ..environment })
+    });
+    let mut nodes = futures::future::try_join_all(starting).await.unwrap();
+    until("there is a quorum", async || nodes[0].coordinator().status().leader.is_some()).await;
+
+    nodes.remove(1).shutdown().await;
+    let (mut stream, _) = soon("the webhook connects", listener.accept()).await.unwrap();
+    let text = read_until(&mut stream, "\"revision\":").await;
+    let alert = r#"{"check":"no_quorum","subject":"1","severity":"critical""#;
+    assert!(text.contains(alert) && text.contains(r#""state":"firing""#), "{text}");
+    nodes.remove(0).shutdown().await;
+}

@@ -1,4 +1,5 @@
-//! Posts alerts that are raised or cleared to a URL, as the leader applies them.
+//! Posts alerts that are raised or cleared to a URL, as the leader applies them. Every coordinator also posts its own
+//! [`outages`].
 //!
 //! ```text
 //! applied --follow (while it leads)--> queue of at most QUEUE_MAX --send--> POST, again after a while
@@ -6,13 +7,14 @@
 //!
 //! Invariants: the webhook blocks nothing. Posts that do not fit in the queue are dropped and
 //! counted, each attempt has a timeout, attempts are limited, and shutdown cancels it immediately.
-//! Posts are sent in revision order.
+//! The alerts of the cluster are sent in revision order.
 //!
 //! Delivery is not guaranteed. Queued posts are lost when this coordinator stops, and around a
 //! leader change an alert may be posted twice or not at all. The alert's record in the state is
 //! authoritative.
 
 mod message;
+mod outages;
 
 use std::{sync::Arc, time::Duration};
 
@@ -28,8 +30,11 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use self::message::{Cluster, bodies};
-use super::new_events::EventCursor;
+use self::{
+    message::{Cluster, bodies, outage_body},
+    outages::{NO_QUORUM, Outage, REPLICATION_STALLED},
+};
+use super::{check::Pace, new_events::EventCursor};
 use crate::{activity::HealthActivity, coordinator::Coordinator};
 
 /// Maximum number of queued posts.
@@ -63,11 +68,12 @@ pub(super) async fn run(coordinator: Coordinator, hook: Hook, stop: Cancellation
     let activity = coordinator.health_activity().clone();
     let id = coordinator.cluster_id().to_string();
     let cluster = Arc::new(Cluster { name: hook.cluster_name.clone(), id });
-    let follower =
-        AlertQueuer { activity: activity.clone(), cluster, queue, cursor: EventCursor::default() };
+    let outbox = Outbox { activity: activity.clone(), cluster, queue };
+    let follower = AlertQueuer { outbox: outbox.clone(), cursor: EventCursor::default() };
     tokio::select! {
         biased;
         () = stop.cancelled() => {}
+        () = report_outages(coordinator.clone(), outbox) => {}
         () = follow(coordinator, follower) => {}
         () = send(hook, waiting, activity) => {}
     }
@@ -85,21 +91,52 @@ async fn follow(coordinator: Coordinator, mut follower: AlertQueuer) {
     }
 }
 
-/// Turns applied events into queued posts.
-struct AlertQueuer {
+async fn report_outages(coordinator: Coordinator, outbox: Outbox) {
+    let (store, me) = (coordinator.store(), coordinator.member_id());
+    let mut outages = [NO_QUORUM, REPLICATION_STALLED].map(|check| (check, Outage::default()));
+    loop {
+        let pace = Pace::of(store.view().state.settings());
+        sleep(pace.interval).await;
+
+        let has_contact = *store.in_contact().borrow();
+        let isolation = (!has_contact)
+            .then(|| format!("member {me} knows of no leader with a quorum, and serves no writes"));
+        let revision = store.view().state.revision();
+        for ((check, outage), cause) in outages.iter_mut().zip([isolation, store.stall()]) {
+            if let Some(transition) = outage.observe(cause, pace, coordinator.now_ms()) {
+                outbox.push(outage_body(&outbox.cluster, check, me, &transition, revision));
+            }
+        }
+    }
+}
+
+/// The queue of posts.
+#[derive(Clone)]
+struct Outbox {
     activity: HealthActivity,
     cluster: Arc<Cluster>,
     queue: mpsc::Sender<Bytes>,
+}
+
+impl Outbox {
+    fn push(&self, body: Bytes) {
+        if let Err(TrySendError::Full(_)) = self.queue.try_send(body) {
+            self.activity.webhook(|webhook| webhook.dropped += 1);
+        }
+    }
+}
+
+/// Turns applied events into queued posts.
+struct AlertQueuer {
+    outbox: Outbox,
     cursor: EventCursor,
 }
 
 impl AlertQueuer {
     fn follow(&mut self, state: &State, leads: bool) {
         let events = self.cursor.of(state, leads);
-        for body in events.flat_map(|event| bodies(&self.cluster, event)) {
-            if let Err(TrySendError::Full(_)) = self.queue.try_send(body) {
-                self.activity.webhook(|webhook| webhook.dropped += 1);
-            }
+        for body in events.flat_map(|event| bodies(&self.outbox.cluster, event)) {
+            self.outbox.push(body);
         }
     }
 }

@@ -42,7 +42,8 @@ fn cluster() -> Cluster {
 fn follower(capacity: usize) -> (AlertQueuer, mpsc::Receiver<Bytes>) {
     let (queue, waiting) = mpsc::channel(capacity);
     let (activity, cluster) = (HealthActivity::default(), Arc::new(cluster()));
-    let mut follower = AlertQueuer { activity, cluster, queue, cursor: EventCursor::default() };
+    let mut follower =
+        AlertQueuer { outbox: Outbox { activity, cluster, queue }, cursor: EventCursor::default() };
     // It leads since before anything happened.
     follower.follow(&empty(), true);
     (follower, waiting)
@@ -92,7 +93,7 @@ fn only_who_leads_tells_and_what_does_not_fit_is_counted() {
     follower.follow(&empty(), false);
     follower.follow(&empty(), true);
     follower.follow(&state(), true);
-    assert_eq!((waiting.len(), seen(&follower.activity)), (2, [0, 0, 1]));
+    assert_eq!((waiting.len(), seen(&follower.outbox.activity)), (2, [0, 0, 1]));
 }
 
 /// Reads one request; its body.
