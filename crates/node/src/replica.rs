@@ -67,7 +67,9 @@ impl Environment {
             checks,
             security: _,
         } = self;
-        let planner = Planner::new(strategies, executor, config.limits.plans_max);
+        let memory = quorate_replica::memory::limit(config.node.memory_bytes);
+        let planner =
+            Planner::new(strategies, executor, config.limits.plans_max).with_memory(memory.bytes);
         (
             inner::Environment {
                 disk,

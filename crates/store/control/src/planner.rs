@@ -24,6 +24,11 @@ use crate::activity::{PanicPlace, Panics};
 /// returned.
 pub const PLANS_MAX: usize = 4;
 
+/// With this much memory, a coordinator can plan every network that the default settings allow.
+const AMPLE_MEMORY_BYTES: u64 = 2 << 30;
+/// A plan of the largest networks peaks at five to six times their estimated size, and the store needs room too.
+const MEMORY_PER_NETWORK_BYTE: u64 = 8;
+
 /// Runs planning jobs. Clones share the concurrency limit.
 #[derive(Debug, Clone)]
 pub struct Planner {
@@ -35,6 +40,9 @@ pub struct Planner {
     large: Arc<Semaphore>,
     /// Whether the jobs of this handle are large.
     is_large: bool,
+    /// The estimated size of the network that the jobs of this handle are to define, if any.
+    network_bytes: u64,
+    memory_bytes: u64,
     panics: Panics,
 }
 
@@ -48,6 +56,17 @@ pub enum NoPlan {
         /// The concurrency limit, `limits.plans_max`.
         max: usize,
     },
+    /// Planning could exhaust the memory of this coordinator.
+    #[error(
+        "planning this network needs about {needed_mib} MiB of memory, but this coordinator has {memory_mib} MiB; give it more \
+         memory, or define fewer processes, slices or connections"
+    )]
+    TooLarge {
+        /// The memory with which the network would be accepted.
+        needed_mib: u64,
+        /// The coordinator's memory limit.
+        memory_mib: u64,
+    },
     /// The job panicked: a bug, most likely in a strategy.
     #[error("the strategy panicked")]
     Panicked,
@@ -60,7 +79,28 @@ impl Planner {
         let places = Arc::new(Semaphore::new(plans_max));
         let (strategies, panics) = (Arc::new(strategies), Panics::default());
         let large = Arc::new(Semaphore::new(1));
-        Self { strategies, executor, places, max: plans_max, large, is_large: false, panics }
+        Self {
+            strategies,
+            executor,
+            places,
+            max: plans_max,
+            large,
+            is_large: false,
+            network_bytes: 0,
+            memory_bytes: AMPLE_MEMORY_BYTES,
+            panics,
+        }
+    }
+
+    /// Makes the planner refuse networks that a coordinator with this much memory cannot plan.
+    #[must_use]
+    pub fn with_memory(self, memory_bytes: u64) -> Self {
+        Self { memory_bytes, ..self }
+    }
+
+    /// Returns a handle for the definition of a large network of this estimated size.
+    pub(crate) fn for_large_network(&self, network_bytes: u64) -> Self {
+        Self { network_bytes, ..self.for_large_jobs() }
     }
 
     /// Returns a handle whose jobs run one at a time.
@@ -82,12 +122,19 @@ impl Planner {
     /// Runs a client's job once there is capacity.
     ///
     /// # Errors
-    /// Fails with [`NoPlan`] if there is no capacity by `deadline`, or the job panics.
+    /// Fails with [`NoPlan`] if there is no capacity by `deadline`, too little memory, or the job panics.
     pub async fn ask<T: Send + 'static>(
         &self,
         deadline: Instant,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, NoPlan> {
+        let needed = self.network_bytes.saturating_mul(MEMORY_PER_NETWORK_BYTE);
+        let needed = needed.min(AMPLE_MEMORY_BYTES);
+        if needed > self.memory_bytes {
+            let needed_mib = needed.div_ceil(1 << 20);
+            return Err(NoPlan::TooLarge { needed_mib, memory_mib: self.memory_bytes >> 20 });
+        }
+
         let acquire = async {
             let turn =
                 if self.is_large { Some(self.large.clone().acquire_owned().await?) } else { None };

@@ -1,4 +1,4 @@
-//! Estimates whether planning for a network takes so much memory that it must not run concurrently with others like it.
+//! Estimates the size of a network. Plans of large ones must not run concurrently, and may not fit in a coordinator at all.
 
 use quorate_core::{
     Name, NetworkSpec, State,
@@ -18,7 +18,9 @@ const EDGE_OVERHEAD: u64 = 256;
 #[must_use]
 pub fn planner_for_stored(planner: &Planner, state: &State, name: &Name) -> Planner {
     match stored(state, name) {
-        Some((_, it)) if is_large(&it.spec, &NetworkOptions::default()) => planner.for_large_jobs(),
+        Some((_, it)) if size_bytes(&it.spec, &NetworkOptions::default()) > SMALL_BYTES_MAX => {
+            planner.for_large_jobs()
+        }
         _ => planner.clone(),
     }
 }
@@ -32,15 +34,19 @@ pub fn planner_for(
     spec: &NetworkSpec,
     options: Option<&NetworkOptions>,
 ) -> Planner {
-    let is_large = match options {
-        Some(options) => is_large(spec, options),
-        None => is_large(spec, &stored_options(state, name).unwrap_or_default()),
+    let bytes = match options {
+        Some(options) => size_bytes(spec, options),
+        None => size_bytes(spec, &stored_options(state, name).unwrap_or_default()),
     };
-    if is_large { planner.for_large_jobs() } else { planner_for_stored(planner, state, name) }
+    if bytes > SMALL_BYTES_MAX {
+        planner.for_large_network(bytes)
+    } else {
+        planner_for_stored(planner, state, name)
+    }
 }
 
 /// Neither argument has been validated yet.
-fn is_large(spec: &NetworkSpec, options: &NetworkOptions) -> bool {
+fn size_bytes(spec: &NetworkSpec, options: &NetworkOptions) -> u64 {
     let shards = |id: &Name| match options.processes.get(id).map(|it| it.shards) {
         Some(ShardCount::Fixed(count)) => u64::from(count.clamp(1, SHARDS_MAX)),
         _ => 1,
@@ -48,9 +54,5 @@ fn is_large(spec: &NetworkSpec, options: &NetworkOptions) -> bool {
     let processes =
         spec.processes.iter().map(|it| shards(&it.id) * (PROCESS_OVERHEAD + process_bytes(it)));
     let edges = spec.connections.iter().map(|it| shards(&it.from) * shards(&it.to) * EDGE_OVERHEAD);
-    let mut sum = 0;
-    processes.chain(edges).any(|bytes| {
-        sum += bytes;
-        sum > SMALL_BYTES_MAX
-    })
+    processes.chain(edges).fold(0, u64::saturating_add)
 }

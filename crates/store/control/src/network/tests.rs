@@ -474,3 +474,21 @@ proptest::proptest! {
         proptest::prop_assert_eq!(gains, crossing(&to, &plan.before) - crossing(&to, &plan.after));
     }
 }
+
+#[tokio::test]
+async fn a_network_that_would_exhaust_the_memory_is_refused_before_it_is_planned() {
+    let store = Store::new();
+    let read = || ready(Ok::<_, !>(store.view()));
+    let propose = |command: Command| ready(Ok(store.commit(&command)));
+    let planner = planner(Strategies::builtin()).with_memory(512 << 20);
+
+    let large = wanted("net", chain(100_000, PartitionPolicy::default()));
+    let refused = apply_network(&planner, large, read, propose).await.unwrap_err();
+    let is_too_large =
+        matches!(refused, ApplyError::NoPlan(NoPlan::TooLarge { memory_mib: 512, .. }));
+    assert!(is_too_large, "{refused:?}");
+    assert_eq!(store.state().revision(), Revision(0));
+
+    let small = wanted("net", chain(3, PartitionPolicy::default()));
+    apply_network(&planner, small, read, propose).await.unwrap();
+}

@@ -30,6 +30,7 @@ pub(crate) fn plan(no_plan: NoPlan) -> Status {
     let details = |reason| ErrorDetails::new(reason, no_plan.to_string());
     match no_plan {
         NoPlan::Busy { .. } => details(Reason::Overloaded).with_retry_after(PLAN_AGAIN),
+        NoPlan::TooLarge { .. } => details(Reason::LimitExceeded),
         _ => details(Reason::PreconditionFailed),
     }
     .with_outcome(WriteOutcome::NotApplied)
