@@ -273,9 +273,12 @@ impl Sidecar<'_> {
     /// Sends the program its events. Fails if a `released` is overdue.
     fn reconcile(&mut self) -> Result<(), Failure> {
         match &mut self.worker {
-            Some(worker) => worker
-                .reconcile(&mut self.program, self.former_owners.as_ref())
-                .map_err(|unreleased| overdue_release(&unreleased, self.args))?,
+            Some(worker) => {
+                worker.release_written(&self.store);
+                worker
+                    .reconcile(&mut self.program, self.former_owners.as_ref())
+                    .map_err(|unreleased| overdue_release(&unreleased, self.args))?;
+            }
             None => self.program.extend(idle_deadline(self.args.ttl)),
         }
         // Changes of the map and the links are coalesced while the program is behind.
@@ -404,7 +407,7 @@ impl Sidecar<'_> {
             (Reply::Released { partition, assignment }, _, Some(worker)) => {
                 let id = id(&partition)?;
                 let epoch = assignment.required(worker.holder.lifecycle.epoch_of(&id))?;
-                worker.released(&id, epoch)?;
+                worker.released(&id, epoch, &self.store)?;
             }
             (Reply::Load { partition, load }, _, Some(worker)) => {
                 worker.set_load(&id(&partition)?, load)?;

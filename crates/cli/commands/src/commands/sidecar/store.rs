@@ -3,6 +3,7 @@
 //! Invariant: every request gets one `result`, even if it is invalid or refused.
 
 use std::{
+    collections::{BTreeMap, btree_map::Entry},
     panic::resume_unwind,
     sync::{Arc, LazyLock},
 };
@@ -55,8 +56,18 @@ pub(super) struct Store {
     mode: Mode,
     slots: Arc<Semaphore>,
     turns: Arc<Semaphore>,
-    /// A request keeps its slots and its turn until its result is taken.
-    running: JoinSet<(Event, [OwnedSemaphorePermit; 2])>,
+    running: JoinSet<Finished>,
+    /// How many transactions of each partition are in flight. No count is 0.
+    writes: BTreeMap<PartitionId, usize>,
+}
+
+/// A request whose result has not been taken yet.
+struct Finished {
+    result: Event,
+    /// The partition, if the request was a transaction.
+    writer: Option<PartitionId>,
+    /// Its slots and its turn.
+    _permits: [OwnedSemaphorePermit; 2],
 }
 
 impl Store {
@@ -68,6 +79,7 @@ impl Store {
             slots: Arc::new(Semaphore::new(SLOTS)),
             turns: Arc::new(Semaphore::new(RUNNING_MAX)),
             running: JoinSet::new(),
+            writes: BTreeMap::new(),
         }
     }
 
@@ -84,6 +96,11 @@ impl Store {
             Ok(admitted) => admitted,
             Err(Failed(fields)) => return Some(Event::Result { id, fields }),
         };
+        let writer = matches!(call, Call::Transaction).then(|| partition.id().clone());
+        if let Some(writer) = &writer {
+            *self.writes.entry(writer.clone()).or_default() += 1;
+        }
+
         let client = self.client.clone();
         let turns = self.turns.clone();
         self.running.spawn(async move {
@@ -93,17 +110,32 @@ impl Store {
                 Call::Get => Box::pin(get(&client, &partition, fields)).await,
                 Call::Transaction => Box::pin(transact(&client, &partition, fields)).await,
             };
-            (Event::Result { id, fields: result.unwrap_or_else(|it| it.0) }, [slots, turn])
+            let result = Event::Result { id, fields: result.unwrap_or_else(|it| it.0) };
+            Finished { result, writer, _permits: [slots, turn] }
         });
         None
     }
 
     /// Waits for a result, or forever if no request is in flight. Cancel safe.
     pub(super) async fn next(&mut self) -> Event {
-        match self.running.join_next().await {
-            Some(joined) => joined.unwrap_or_else(|error| resume_unwind(error.into_panic())).0,
-            None => std::future::pending().await,
+        let Some(joined) = self.running.join_next().await else {
+            return std::future::pending().await;
+        };
+        let finished = joined.unwrap_or_else(|error| resume_unwind(error.into_panic()));
+        if let Some(writer) = finished.writer
+            && let Entry::Occupied(mut count) = self.writes.entry(writer)
+        {
+            *count.get_mut() -= 1;
+            if *count.get() == 0 {
+                count.remove();
+            }
         }
+        finished.result
+    }
+
+    /// Returns whether a transaction of this partition has no result yet.
+    pub(super) fn is_writing(&self, id: &PartitionId) -> bool {
+        self.writes.contains_key(id)
     }
 
     /// Removes the fields of an event from a request, and returns the partition that they name.
@@ -237,9 +269,8 @@ mod tests {
         let mut store = Store::new(cluster.client(), Mode::Network(name("n")));
         let permits =
             [&store.slots, &store.turns].map(|it| it.clone().try_acquire_owned().unwrap());
-        store
-            .running
-            .spawn(async { (Event::Result { id: json!(7), fields: Value::Null }, permits) });
+        let result = Event::Result { id: json!(7), fields: Value::Null };
+        store.running.spawn(async { Finished { result, writer: None, _permits: permits } });
 
         let event = cancelling("the result", async || store.next().await).await;
         assert!(matches!(event, Event::Result { id, .. } if id == 7));

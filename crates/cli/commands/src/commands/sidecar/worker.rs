@@ -30,6 +30,7 @@ use super::{
     mode::Mode,
     program::Program,
     protocol::{Event, Subject},
+    store::Store,
 };
 
 /// The error with which a merged partition is given back.
@@ -71,6 +72,8 @@ pub(super) struct Worker {
     latest: BTreeMap<PartitionId, (Epoch, Option<f64>)>,
     /// The partitions that the program is asked to save, with the last error, which is empty before the first.
     unsaved: BTreeMap<PartitionId, String>,
+    /// The partitions that the program has released while their transactions were in flight.
+    draining: BTreeMap<PartitionId, Epoch>,
     /// The partitions whose `gained` waits until the former owners of their processes have stopped them.
     waiting: BTreeMap<PartitionId, OwnedPartition>,
     /// The first state that was discarded unsaved.
@@ -104,6 +107,7 @@ impl Worker {
             idle_until: idle_deadline(ttl),
             latest: BTreeMap::new(),
             unsaved: BTreeMap::new(),
+            draining: BTreeMap::new(),
             waiting: BTreeMap::new(),
             loss: None,
             log: LogLimit::default(),
@@ -311,12 +315,33 @@ impl Worker {
     }
 
     /// Handles `released`. One for another epoch is a duplicate or was overtaken by an event.
-    pub(super) fn released(&mut self, id: &PartitionId, epoch: Epoch) -> Result<(), String> {
+    pub(super) fn released(
+        &mut self,
+        id: &PartitionId,
+        epoch: Epoch,
+        store: &Store,
+    ) -> Result<(), String> {
+        // The release would fence out the program's last save.
+        let may_write = self.holder.lifecycle.held(id, epoch).is_some_and(OwnedPartition::may_act);
+        if may_write && self.unsaved.contains_key(id) && store.is_writing(id) {
+            self.draining.insert(id.clone(), epoch);
+            return Ok(());
+        }
+
         if !self.holder.lifecycle.stopped(id, epoch, Instant::now()) {
             return Err(format!("{id} is still yours: `released` must follow `leaving` or `lost`"));
         }
         self.forget_if_ended(id);
         Ok(())
+    }
+
+    /// Completes the releases that no longer wait for a transaction.
+    pub(super) fn release_written(&mut self, store: &Store) {
+        for (id, epoch) in std::mem::take(&mut self.draining) {
+            if let Err(error) = self.released(&id, epoch, store) {
+                log::warn!(error, "ignored a `released` of the program");
+            }
+        }
     }
 
     /// Handles `ready`. One for an earlier `prepare` of a standby is ignored.

@@ -64,6 +64,32 @@ fn requests_succeed_only_in_the_current_epoch() {
 
 #[test]
 #[ignore = "slow"]
+fn a_release_waits_for_the_transactions_before_it() {
+    let cluster = Cluster::start();
+    let (a, b) = owner_and_standby(&cluster, "");
+    operate(&cluster, "partition move s/0 --to s.b");
+    let leaving = a.receives("leaving");
+
+    // More than the client sends at once, so the last ones are still queued at the release.
+    const WRITES: usize = 500;
+    for id in 0..WRITES {
+        let mut request = leaving.clone();
+        request["id"] = id.into();
+        request["success"] = json!([{"put": {"key": format!("k{id}"), "value": "saved"}}]);
+        a.reply("transaction", request);
+    }
+    a.reply("released", leaving);
+
+    for _ in 0..WRITES {
+        let result = a.receives("result");
+        assert_eq!(result["succeeded"], true, "{result}");
+    }
+    let last = json!({"key": format!("k{}", WRITES - 1)});
+    assert_eq!(call(&b, "get", &b.receives("gained"), &last)["value"], "saved");
+}
+
+#[test]
+#[ignore = "slow"]
 fn the_cluster_fences_a_transaction_that_the_sidecar_still_accepts() {
     let cluster = Cluster::start();
     let (a, b) = owner_and_standby(&cluster, "");
