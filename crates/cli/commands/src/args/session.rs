@@ -32,7 +32,8 @@ Examples:
 
 const EVICT_EXAMPLES: &str = "\
 The session keeps its locks, partitions and allocations until its TTL expires, because its
-client may act until then. The client can open a new session, unless you revoke its access.
+client may act until then. The client can release them sooner. It can also open a new session,
+unless you revoke its access.
 
 Examples:
   quorate session evict 0.17 --reason 'stuck deployment'";
