@@ -69,9 +69,9 @@ Exit code: that of the command (128 + N if signal N ended it); 1 if the lock was
 too long or somebody deleted the lock's key.
 
 When the lock is lost, the command is stopped before another client can get the lock. A supervisor
-process sends SIGTERM to the command and all its descendants when a quarter of the TTL is left, and
-SIGKILL when the TTL runs out. The supervisor also does this if `lock` itself hangs. If `lock` is
-killed, the supervisor sends SIGTERM immediately and SIGKILL a quarter of the TTL later.
+process sends SIGTERM to the command and all its descendants when 64% of the TTL has passed since
+the last renewal, and SIGKILL at 89%. The supervisor also does this if `lock` itself hangs. If
+`lock` is killed, the supervisor sends SIGTERM immediately and SIGKILL a quarter of the TTL later.
 
 Ctrl-C and SIGTERM are passed on to the command and its descendants. A second such signal kills
 them. SIGHUP, SIGUSR1 and SIGUSR2 are passed on to the command's process group. Ctrl-Z does not
