@@ -56,30 +56,27 @@ async fn a_leader_whose_machine_vanishes_is_replaced_once_it_was_silent_for_long
     }
 }
 
-/// Followers that notice the failure at slightly different times can become candidates together.
+/// When a link returns, the pre-votes that it has held up arrive together, and both followers can become candidates.
 #[tokio::test(start_paused = true)]
 async fn a_split_vote_is_repeated_without_waiting_for_the_election_timeout() {
-    let delay = Duration::from_millis(1);
-    let conditions = Conditions { delay_min: delay, delay_max: delay, ..Conditions::default() };
     let mut split_votes = 0;
-    for offset_ms in 15..35 {
-        let options = SimOptions { seed: offset_ms, conditions, ..SimOptions::default() };
-        let cluster = SimCluster::start(options).await.unwrap();
-        let leader = cluster.leader(10 * SECOND).await.unwrap();
-        let others: Vec<MemberId> = cluster.members().filter(|id| *id != leader).collect();
-        cluster.converge(10 * SECOND).await.unwrap();
+    for seed in 10..18 {
+        let (cluster, leader, others) = led(seed).await;
         let before = term(&cluster, leader);
-
         cluster.network().partition(&[leader], &others);
-        cluster.doubt_leader(others[0]).unwrap();
-        sleep(Duration::from_millis(offset_ms)).await;
-        cluster.doubt_leader(others[1]).unwrap();
-        let took = write(&cluster, others[0]).await;
-        assert!(took < SECOND / 4, "offset {offset_ms} ms: {took:?}");
+        cluster.network().cut_one_way(others[1], others[0]);
+        others.iter().for_each(|id| cluster.doubt_leader(*id).unwrap());
+        sleep(SECOND + Duration::from_millis(50 * seed)).await;
+        cluster.network().heal();
+        cluster.network().partition(&[leader], &others);
+
+        sleep(SECOND / 4).await;
+        let successor = cluster.coordinator(others[0]).unwrap().status().leader;
+        assert!(successor.is_some_and(|it| it != leader), "seed {seed}: {successor:?}");
         split_votes += term(&cluster, others[0]) - before - 1;
         cluster.shutdown().await;
     }
-    assert!(split_votes > 0, "no offset made the campaigns collide");
+    assert!(split_votes > 0, "no seed made the campaigns collide");
 }
 
 #[tokio::test(start_paused = true)]
