@@ -347,6 +347,11 @@ impl Error {
     pub(crate) fn before_write(mut self) -> Self {
         if self.0.kind == ErrorKind::OutcomeUnknown {
             self.0.kind = ErrorKind::Unavailable;
+            // The message may say that "the write" can still be committed, which is true only of the step.
+            self.0
+                .details
+                .message
+                .insert_str(0, "the call had no effect, because a step before it failed: ");
         }
         self.0.details.outcome = WriteOutcome::NotApplied;
         self

@@ -84,7 +84,7 @@
 //! | modules | layer |
 //! | --- | --- |
 //! | `raft_config`, `roles`, `failures`, `ticker`, `wire`, `peer_errors` | openraft's setup and encodings |
-//! | `responses`, `acknowledgements`, `confirmed`, `contact` | who has responded, and to what |
+//! | `responses`, `acknowledgements`, `confirmed`, `tally`, `contact` | who has responded, and to what |
 //! | `deliveries`, `progress`, `pace`, `commit_delay`, `append_guard`, `install`, `network` | replication |
 //! | `heartbeat`, `stall`, `retention`, `compaction` | heartbeats and the size of the log |
 //! | `level_gate`, `lanes`, `queue`, `forward`, `proposer`, `forwarded`, `rounds`, `probes`, `reads`, `key_expiry` | writes and reads |

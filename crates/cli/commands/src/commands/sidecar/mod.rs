@@ -192,7 +192,12 @@ impl Sidecar<'_> {
                 advanced = when_some(self.worker.as_mut().map(Worker::advance)) => {
                     advanced.map_err(|error| self.context.explain(&error))?;
                 }
-                result = self.store.next(), if takes_results => self.program.send(&result),
+                finished = self.store.next(), if takes_results => {
+                    self.program.send(&finished.result);
+                    if let (Some(worker), Some(id), Some(error)) = (&mut self.worker, &finished.writer, &finished.error) {
+                        worker.write_failed(id, error);
+                    }
+                }
                 () = when_some(self.definition.as_mut().map(DefinitionWatch::changed)) => self.stop_on_conflict(),
                 () = self.maps.changed() => {}
                 () = when_some(self.former_owners.as_mut().map(FormerOwners::changed)) => {}

@@ -61,11 +61,13 @@ pub(super) struct Store {
     writes: BTreeMap<PartitionId, usize>,
 }
 
-/// A request whose result has not been taken yet.
-struct Finished {
-    result: Event,
+/// A request that has its result.
+pub(super) struct Finished {
+    pub(super) result: Event,
     /// The partition, if the request was a transaction.
-    writer: Option<PartitionId>,
+    pub(super) writer: Option<PartitionId>,
+    /// The message of its error, if it has failed.
+    pub(super) error: Option<String>,
     /// Its slots and its turn.
     _permits: [OwnedSemaphorePermit; 2],
 }
@@ -110,19 +112,20 @@ impl Store {
                 Call::Get => Box::pin(get(&client, &partition, fields)).await,
                 Call::Transaction => Box::pin(transact(&client, &partition, fields)).await,
             };
+            let error = result.as_ref().err().map(Failed::message);
             let result = Event::Result { id, fields: result.unwrap_or_else(|it| it.0) };
-            Finished { result, writer, _permits: [slots, turn] }
+            Finished { result, writer, error, _permits: [slots, turn] }
         });
         None
     }
 
     /// Waits for a result, or forever if no request is in flight. Cancel safe.
-    pub(super) async fn next(&mut self) -> Event {
+    pub(super) async fn next(&mut self) -> Finished {
         let Some(joined) = self.running.join_next().await else {
             return std::future::pending().await;
         };
         let finished = joined.unwrap_or_else(|error| resume_unwind(error.into_panic()));
-        if let Some(writer) = finished.writer
+        if let Some(writer) = finished.writer.clone()
             && let Entry::Occupied(mut count) = self.writes.entry(writer)
         {
             *count.get_mut() -= 1;
@@ -130,7 +133,7 @@ impl Store {
                 count.remove();
             }
         }
-        finished.result
+        finished
     }
 
     /// Returns whether a transaction of this partition has no result yet.
@@ -229,6 +232,10 @@ impl Failed {
         Self(json!({ "error": message, "reason": reason, "outcome": outcome.as_str() }))
     }
 
+    fn message(&self) -> String {
+        self.0["error"].as_str().unwrap_or_default().to_owned()
+    }
+
     fn refused(reason: Reason, message: &str) -> Self {
         Self::new(message, Some(reason), WriteOutcome::NotApplied)
     }
@@ -270,9 +277,11 @@ mod tests {
         let permits =
             [&store.slots, &store.turns].map(|it| it.clone().try_acquire_owned().unwrap());
         let result = Event::Result { id: json!(7), fields: Value::Null };
-        store.running.spawn(async { Finished { result, writer: None, _permits: permits } });
+        store
+            .running
+            .spawn(async { Finished { result, writer: None, error: None, _permits: permits } });
 
-        let event = cancelling("the result", async || store.next().await).await;
+        let event = cancelling("the result", async || store.next().await.result).await;
         assert!(matches!(event, Event::Result { id, .. } if id == 7));
         assert_eq!(store.slots.available_permits(), SLOTS);
     }

@@ -266,8 +266,7 @@ impl Worker {
                 let failed_save = self.unsaved.remove(id).filter(|it| !it.is_empty());
                 let had_state = self.keeps_state && self.holder.lifecycle.is_loaded(id);
                 if let Some(cause) = failed_save.or(had_state.then(|| cause.clone())) {
-                    log::error!(partition = %id, cause, "a partition's unsaved state is lost");
-                    self.loss.get_or_insert(format!("the state of {id} is lost: {cause}"));
+                    self.note_loss(id, &cause);
                 }
                 Event::Lost(subject)
             }
@@ -340,8 +339,24 @@ impl Worker {
         for (id, epoch) in std::mem::take(&mut self.draining) {
             if let Err(error) = self.released(&id, epoch, store) {
                 log::warn!(error, "ignored a `released` of the program");
+            } else if store.is_writing(&id) && !self.draining.contains_key(&id) {
+                self.note_loss(&id, "its ownership ended before its last transaction had a result");
             }
         }
+    }
+
+    /// Handles the failure of a transaction. If the program has released the partition already, it cannot save again.
+    pub(super) fn write_failed(&mut self, id: &PartitionId, error: &str) {
+        if self.draining.contains_key(id) {
+            let cause = format!("a transaction failed after `released`: {error}");
+            self.holder.lifecycle.state_lost(id, &cause);
+            self.note_loss(id, &cause);
+        }
+    }
+
+    fn note_loss(&mut self, id: &PartitionId, cause: &str) {
+        log::error!(partition = %id, cause, "a partition's unsaved state is lost");
+        self.loss.get_or_insert_with(|| format!("the state of {id} is lost: {cause}"));
     }
 
     /// Handles `ready`. One for an earlier `prepare` of a standby is ignored.

@@ -3,10 +3,11 @@
 use quorate_client::{Client, ClientConfig};
 use quorate_core::SessionId;
 use quorate_testkit::internal::DEADLINE;
+use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use super::{operate, owner_and_standby, rig::Scripted};
-use crate::harness::Cluster;
+use crate::harness::{Cluster, signal};
 
 /// Sends an event back as a request with these fields, and returns the result.
 #[track_caller]
@@ -86,6 +87,28 @@ fn a_release_waits_for_the_transactions_before_it() {
     }
     let last = json!({"key": format!("k{}", WRITES - 1)});
     assert_eq!(call(&b, "get", &b.receives("gained"), &last)["value"], "saved");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_transaction_that_fails_after_the_release_is_reported_as_lost_state() {
+    let cluster = Cluster::start();
+    let mut a = Scripted::start(&cluster, "s --shards 1 --name a --ttl 90s");
+    a.receives("gained");
+    a.sidecar.signal(Signal::TERM);
+    let mut leaving = a.receives("leaving");
+
+    signal(cluster.running.child.id(), Signal::STOP);
+    let released = leaving.clone();
+    leaving["id"] = 1.into();
+    leaving["success"] = json!([{"put": {"key": "k", "value": "unsaved"}}]);
+    a.reply("transaction", leaving);
+    a.reply("released", released);
+    let result = a.receives("result");
+    signal(cluster.running.child.id(), Signal::CONT);
+
+    assert!(result["error"].is_string(), "{result}");
+    a.sidecar.exits(1, "the state of s/0 is lost: a transaction failed after `released`");
 }
 
 #[test]
