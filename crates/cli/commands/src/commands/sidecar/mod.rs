@@ -194,8 +194,8 @@ impl Sidecar<'_> {
                 }
                 finished = self.store.next(), if takes_results => {
                     self.program.send(&finished.result);
-                    if let (Some(worker), Some(id), Some(error)) = (&mut self.worker, &finished.writer, &finished.error) {
-                        worker.write_failed(id, error);
+                    if let Some((worker, id)) = self.worker.as_mut().zip(finished.writer) {
+                        worker.write_finished(&id, finished.error, &self.store);
                     }
                 }
                 () = when_some(self.definition.as_mut().map(DefinitionWatch::changed)) => self.stop_on_conflict(),
@@ -278,12 +278,9 @@ impl Sidecar<'_> {
     /// Sends the program its events. Fails if a `released` is overdue.
     fn reconcile(&mut self) -> Result<(), Failure> {
         match &mut self.worker {
-            Some(worker) => {
-                worker.release_written(&self.store);
-                worker
-                    .reconcile(&mut self.program, self.former_owners.as_ref())
-                    .map_err(|unreleased| overdue_release(&unreleased, self.args))?;
-            }
+            Some(worker) => worker
+                .reconcile(&mut self.program, self.former_owners.as_ref())
+                .map_err(|unreleased| overdue_release(&unreleased, self.args))?,
             None => self.program.extend(idle_deadline(self.args.ttl)),
         }
         // Changes of the map and the links are coalesced while the program is behind.

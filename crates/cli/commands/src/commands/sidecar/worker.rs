@@ -246,6 +246,16 @@ impl Worker {
             return Ok(None);
         }
 
+        // The program has released it, and hears no more of it.
+        if let Some(&released) = self.draining.get(id) {
+            let is_reminder = matches!(step, Step::Save { .. } | Step::GiveUp) && epoch == released;
+            if !is_reminder {
+                self.note_loss(id, "its ownership ended before its last transaction had a result");
+                self.end_draining(id, epoch);
+            }
+            return Ok(None);
+        }
+
         let latest = self.latest.entry(id.clone()).or_default();
         latest.0 = epoch;
         latest.1.into_iter().for_each(|load| self.loads.set(partition, load));
@@ -321,8 +331,8 @@ impl Worker {
         store: &Store,
     ) -> Result<(), String> {
         // The release would fence out the program's last save.
-        let may_write = self.holder.lifecycle.held(id, epoch).is_some_and(OwnedPartition::may_act);
-        if may_write && self.unsaved.contains_key(id) && store.is_writing(id) {
+        let is_current = self.holder.lifecycle.held(id, epoch).is_some();
+        if is_current && self.unsaved.contains_key(id) && store.is_writing(id) {
             self.draining.insert(id.clone(), epoch);
             return Ok(());
         }
@@ -334,24 +344,29 @@ impl Worker {
         Ok(())
     }
 
-    /// Completes the releases that no longer wait for a transaction.
-    pub(super) fn release_written(&mut self, store: &Store) {
-        for (id, epoch) in std::mem::take(&mut self.draining) {
-            if let Err(error) = self.released(&id, epoch, store) {
-                log::warn!(error, "ignored a `released` of the program");
-            } else if store.is_writing(&id) && !self.draining.contains_key(&id) {
-                self.note_loss(&id, "its ownership ended before its last transaction had a result");
-            }
-        }
-    }
-
-    /// Handles the failure of a transaction. If the program has released the partition already, it cannot save again.
-    pub(super) fn write_failed(&mut self, id: &PartitionId, error: &str) {
-        if self.draining.contains_key(id) {
+    /// Handles the result of a transaction, for which a `released` may have waited.
+    pub(super) fn write_finished(
+        &mut self,
+        id: &PartitionId,
+        error: Option<String>,
+        store: &Store,
+    ) {
+        let Some(&epoch) = self.draining.get(id) else { return };
+        // The program has dropped its state, so it cannot save again.
+        if let Some(error) = error {
             let cause = format!("a transaction failed after `released`: {error}");
             self.holder.lifecycle.state_lost(id, &cause);
             self.note_loss(id, &cause);
         }
+        if !store.is_writing(id) {
+            self.end_draining(id, epoch);
+        }
+    }
+
+    fn end_draining(&mut self, id: &PartitionId, epoch: Epoch) {
+        self.draining.remove(id);
+        self.holder.lifecycle.stopped(id, epoch, Instant::now());
+        self.forget_if_ended(id);
     }
 
     fn note_loss(&mut self, id: &PartitionId, cause: &str) {

@@ -2,7 +2,7 @@
 
 use quorate_client::{Client, ClientConfig};
 use quorate_core::SessionId;
-use quorate_testkit::internal::DEADLINE;
+use quorate_testkit::internal::{DEADLINE, until_blocking};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
@@ -93,22 +93,39 @@ fn a_release_waits_for_the_transactions_before_it() {
 #[ignore = "slow"]
 fn a_transaction_that_fails_after_the_release_is_reported_as_lost_state() {
     let cluster = Cluster::start();
-    let mut a = Scripted::start(&cluster, "s --shards 1 --name a --ttl 90s");
-    a.receives("gained");
-    a.sidecar.signal(Signal::TERM);
-    let mut leaving = a.receives("leaving");
-
-    signal(cluster.running.child.id(), Signal::STOP);
-    let released = leaving.clone();
-    leaving["id"] = 1.into();
-    leaving["success"] = json!([{"put": {"key": "k", "value": "unsaved"}}]);
-    a.reply("transaction", leaving);
-    a.reply("released", released);
+    let mut a = stop_with_a_pending_save(&cluster, "--ttl 90s");
     let result = a.receives("result");
     signal(cluster.running.child.id(), Signal::CONT);
 
     assert!(result["error"].is_string(), "{result}");
     a.sidecar.exits(1, "the state of s/0 is lost: a transaction failed after `released`");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_transaction_that_outlasts_the_session_is_reported_as_lost_state() {
+    let cluster = Cluster::start();
+    let mut a = stop_with_a_pending_save(&cluster, "--ttl 10s");
+    until_blocking("the loss is logged", || a.sidecar.log().contains("state is lost"));
+    signal(cluster.running.child.id(), Signal::CONT);
+
+    a.sidecar.exits(1, "the state of s/0 is lost: its ownership ended before");
+}
+
+/// Stops a sidecar and pauses the cluster. Its program then saves, and replies `released` without waiting for the result.
+fn stop_with_a_pending_save(cluster: &Cluster, flags: &str) -> Scripted {
+    let a = Scripted::start(cluster, &format!("s --shards 1 --name a {flags}"));
+    a.receives("gained");
+    a.sidecar.signal(Signal::TERM);
+    let leaving = a.receives("leaving");
+    signal(cluster.running.child.id(), Signal::STOP);
+
+    let mut save = leaving.clone();
+    save["id"] = 1.into();
+    save["success"] = json!([{"put": {"key": "k", "value": "unsaved"}}]);
+    a.reply("transaction", save);
+    a.reply("released", leaving);
+    a
 }
 
 #[test]
