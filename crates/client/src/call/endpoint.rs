@@ -38,7 +38,7 @@ const OVERFLOW_STREAMS_PER_WATCH: usize = 2;
 
 /// With this many endpoints, a failover goes to another endpoint. They are most likely the coordinators' own addresses, where
 /// a new connection would lead to the same one.
-const ENDPOINTS_OF_A_CLUSTER: usize = 3;
+pub(super) const ENDPOINTS_OF_A_CLUSTER: usize = 3;
 /// How much longer a connection is kept than the one before it, while none responds. It allows a dozen tries in 3 s.
 const PATIENCE_GROWTH: f64 = 1.4;
 
@@ -129,14 +129,18 @@ impl EndpointState {
         self.table.lock().next_shared()
     }
 
-    /// Returns the connection for the next call. If that is among `silent`, it is replaced first, unless it is too young.
-    pub(super) fn connection_except(&self, silent: &[Arc<Connection>]) -> Arc<Connection> {
+    /// Returns a connection for one more try of a request that waits on the `silent` ones. Such a connection is replaced first,
+    /// unless it is too young. `None`: another try would only add to the queue of the same coordinator.
+    pub(super) fn connection_except(&self, silent: &[Arc<Connection>]) -> Option<Arc<Connection>> {
         let mut table = self.table.lock();
         let next = table.next_shared();
-        if self.has_alternatives || !silent.iter().any(|known| Arc::ptr_eq(known, &next)) {
-            return next;
+        if !silent.iter().any(|known| Arc::ptr_eq(known, &next)) {
+            return Some(next);
         }
-        self.replace(&mut table, &next, Fault::Silent).unwrap_or(next)
+        if self.has_alternatives {
+            return None;
+        }
+        Some(self.replace(&mut table, &next, Fault::Silent).unwrap_or(next))
     }
 
     /// Replaces a connection for calls, if it has had its chance.

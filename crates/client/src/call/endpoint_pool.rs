@@ -21,7 +21,7 @@ use crate::{
     access::security::Security,
     call::{
         connection::{Connection, WatchSlot},
-        endpoint::{EndpointState, Fault},
+        endpoint::{ENDPOINTS_OF_A_CLUSTER, EndpointState, Fault},
         leader::KnownLeader,
     },
     config::{Backoff, ClientConfig, Endpoint, FirstEndpoint},
@@ -102,6 +102,11 @@ impl EndpointPool {
         self.members.len()
     }
 
+    /// Returns how many other coordinators a client can turn to. `None`: its few endpoints may be load balancers.
+    pub(crate) fn alternatives(&self) -> Option<u32> {
+        u32::try_from(self.len() - 1).ok().filter(|_| self.len() >= ENDPOINTS_OF_A_CLUSTER)
+    }
+
     /// Returns how long a connection may be silent before others are tried too.
     pub(crate) fn stagger(&self) -> Duration {
         self.stagger
@@ -120,12 +125,12 @@ impl EndpointPool {
         self.members[index.0].connection()
     }
 
-    /// Like `connection`, but replaces one of `silent` if that is worth a try.
+    /// Like `connection`, for one more try of a request that waits on the `silent` ones. `None` if that is not worth it.
     pub(crate) fn connection_except(
         &self,
         index: EndpointIndex,
         silent: &[Arc<Connection>],
-    ) -> Arc<Connection> {
+    ) -> Option<Arc<Connection>> {
         self.members[index.0].connection_except(silent)
     }
 

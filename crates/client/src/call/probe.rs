@@ -5,8 +5,8 @@
 //!        ^ retried after a pause, if it failed
 //! ```
 //!
-//! Once every endpoint has been probed, further probes follow at growing intervals. With fewer than three endpoints they use
-//! new connections, which a load balancer may pass to another coordinator.
+//! With fewer than three endpoints, further probes follow at growing intervals. They use new connections, which a load balancer
+//! may pass to another coordinator.
 //!
 //! A call that is waiting on a possibly dead connection also probes ([`Probe::await_response`]).
 //!
@@ -98,8 +98,8 @@ impl Probe<'_> {
                 },
             };
 
-            if let Some(index) = next {
-                let connection = pool.connection_except(index, &silent);
+            if let Some(connection) = next.and_then(|index| pool.connection_except(index, &silent))
+            {
                 silent.push(connection.clone());
                 probes.push(self.after(Duration::ZERO, connection));
             }

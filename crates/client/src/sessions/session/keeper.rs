@@ -1,12 +1,15 @@
 //! Sends keep-alives for all sessions of a client over one stream.
 //!
 //! ```text
-//!   due sessions -> t0 -> send -> timely response: extend from t0; renew after a third of the TTL
-//!                           \-> error, timeout: another coordinator, immediately if one is untried
+//!   due sessions -> t0 -> send -> response: extend from t0; renew after a third of the TTL
+//!                           |---> error: another coordinator, immediately if one is untried
+//!                           \---> silence: keep waiting, and ask another coordinator too
 //! ```
 //!
-//! While a response is late, the request is also sent over other connections, and the first response counts (hedging).
-//! Behind a load balancer, a new connection may lead to the same frozen coordinator, so a TTL must have room for many tries.
+//! A coordinator that is short of CPU looks just like a frozen one. So a request waits for as long as its response could extend a
+//! lease, and the first response counts (hedging). Otherwise the clients of an overloaded cluster would discard every response,
+//! and their retries would keep it overloaded. Behind a load balancer, a new connection may lead to the same frozen coordinator,
+//! so a TTL must have room for many tries.
 //!
 //! All holders learn of a restore here, whatever their TTL. When any call or watch of the client meets another cluster, all
 //! sessions are renewed immediately. They end unless their own cluster still responds.
@@ -16,34 +19,31 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use futures::{StreamExt as _, stream::FuturesUnordered};
 use parking_lot::Mutex;
 use quorate_core::{SessionId, store::mutation::InternalMutation};
 use quorate_platform::{log, task::inherit};
-use quorate_proto::{Reason, v1};
+use quorate_proto::Reason;
 use tokio::{
     sync::Notify,
     task::JoinHandle,
-    time::{Instant, sleep, sleep_until},
+    time::{Instant, sleep_until},
 };
 
 use super::{
     Link,
+    in_flight::{InFlight, Request},
     lease::{Lease, SessionLoss},
     stream::KeepAliveStream,
 };
 use crate::{
-    call::{
-        connection::Connection,
-        endpoint_pool::{TriedEndpoints, delay},
-    },
+    call::endpoint_pool::{TriedEndpoints, delay},
     config::Backoff,
     error::{Effect, Error},
 };
 
 /// The number of keep-alives per TTL.
 const INTERVALS_PER_TTL: u32 = 3;
-/// A request is sent over at least this many connections before it times out.
+/// Behind a load balancer, this many further connections are tried before a request is late.
 const CONNECTIONS_PER_REQUEST: u32 = 4;
 /// The minimum number of coordinators that are asked within the timeout of a request, while they refuse it.
 const TRIES_PER_TIMEOUT: u32 = 8;
@@ -99,9 +99,8 @@ impl Keeper {
                 link: self.link.clone(),
                 kept: self.kept.clone(),
                 stream: None,
-                tried: TriedEndpoints::default(),
-                responders: Responders::default(),
-                rounds: 0,
+                in_flight: InFlight::default(),
+                tries: Tries::default(),
             };
             table.task =
                 self.link.embedding.runtime().map(|runtime| runtime.spawn(inherit(task.run())));
@@ -136,47 +135,68 @@ impl Drop for Keeper {
 struct Task {
     link: Arc<Link>,
     kept: Arc<KeptSessions>,
+    /// The stream that responded last, while it has no request.
     stream: Option<KeepAliveStream>,
-    tried: TriedEndpoints,
-    responders: Responders,
+    in_flight: InFlight,
+    tries: Tries,
+}
+
+/// What has happened since the last response.
+#[derive(Default)]
+struct Tries {
+    /// No request is sent before this time.
+    next_at: Option<Instant>,
+    asked: TriedEndpoints,
+    failures: Failures,
+    /// How often the task has backed off.
     rounds: u32,
 }
 
-/// Who has responded at the endpoints that were tried in vain.
+/// The endpoints that have failed or are late, until all have, and who has responded there.
 #[derive(Default)]
-struct Responders {
+struct Failures {
+    endpoints: TriedEndpoints,
     has_other_cluster: bool,
     /// A coordinator that refuses does not name its cluster.
     may_have_own_cluster: bool,
 }
 
-/// The task's next action.
-enum Action {
-    Send { sessions: Vec<Arc<Lease>>, response_timeout: Duration },
-    Wait(Instant),
-    Exit,
+/// The times that follow from the kept sessions.
+struct Schedule {
+    /// When the first session is due.
+    due: Instant,
+    /// How long a response may take before its connection counts as silent.
+    timeout: Duration,
 }
 
 impl Task {
     async fn run(mut self) {
-        loop {
-            match self.next_action() {
-                Action::Exit => return,
-                Action::Wait(until) => {
-                    let added = self.kept.clone();
-                    tokio::select! {
-                        biased;
-                        () = added.added.notified() => {}
-                        () = self.link.watermark.sessions_in_doubt() => self.make_all_due(),
-                        () = sleep_until(until) => {}
+        while let Some(Schedule { due, timeout }) = self.schedule() {
+            // The last pause may be too long for a short TTL, also for that of a session that is newer than the pause.
+            self.tries.next_at = self.tries.next_at.map(|at| at.min(Instant::now() + timeout));
+            let send_at = self.tries.next_at.map_or(due, |at| at.max(due));
+            if send_at <= Instant::now() {
+                self.send(timeout);
+                continue;
+            }
+
+            let is_idle = self.in_flight.is_empty();
+            let wake_at =
+                self.in_flight.next_deadline(timeout).map_or(send_at, |at| at.min(send_at));
+            tokio::select! {
+                biased;
+                (request, response) = self.in_flight.next_response() => match response {
+                    Ok((stream, ended)) => self.answered(&request, stream, &ended),
+                    Err(error) => {
+                        self.failed(&request, &error);
+                        self.fail_over(timeout);
                     }
-                }
-                Action::Send { sessions, response_timeout } => {
-                    // Taken before sending, so that the transit time counts against the lease.
-                    let (t0, now) = (sessions[0].now(), Instant::now());
-                    match self.exchange(&sessions, response_timeout).await {
-                        Ok(ended) => self.answered(&sessions, &ended, t0, now),
-                        Err(error) => self.failed(&error, now, response_timeout).await,
+                },
+                () = self.kept.added.notified() => {}
+                () = self.link.watermark.sessions_in_doubt(), if is_idle => self.make_all_due(),
+                () = sleep_until(wake_at) => {
+                    for request in self.in_flight.check_deadlines(timeout) {
+                        self.failed(&request, &Error::timed_out(Effect::None, timeout));
                     }
                 }
             }
@@ -190,157 +210,123 @@ impl Task {
         }
     }
 
-    /// Chooses the next action. When a session is due, sessions that are at least halfway through
-    /// their interval are renewed with it, so that they stay batched.
-    fn next_action(&self) -> Action {
+    /// Returns `None`, and marks the task as ended, if no session is left.
+    fn schedule(&self) -> Option<Schedule> {
         let mut table = self.kept.table.lock();
         table.sessions.retain(|_, kept| kept.lease.loss().is_none());
-        let Some(first) = table.sessions.values().map(|kept| kept.due).min() else {
+        let due = table.sessions.values().map(|kept| kept.due).min();
+        let interval = table.sessions.values().map(|kept| kept.interval).min();
+        let Some((due, interval)) = due.zip(interval) else {
             table.task = None;
-            return Action::Exit;
+            return None;
         };
-        let now = Instant::now();
-        if first > now {
-            return Action::Wait(first);
+
+        let mut timeout = interval * 2 / 3;
+        if self.link.watermark.successor().is_some() {
+            timeout = timeout.min(REPLACED_TIMEOUT_MAX);
         }
+        Some(Schedule { due, timeout })
+    }
+
+    /// Renews the due sessions. Those that are at least halfway through their interval go with them, so that they stay batched.
+    fn send(&mut self, timeout: Duration) {
+        let now = Instant::now();
+        // Asking sooner than necessary would add to the load of a cluster that is merely slow.
+        let others = self.link.pool.alternatives().unwrap_or(CONNECTIONS_PER_REQUEST);
+        let pause = (timeout / others).max(self.link.pool.stagger());
+        // Without jitter, the clients of a round-robin balancer would keep their order, and each meet the same coordinator again.
+        self.tries.next_at = Some(now + delay(Backoff { min: pause, max: pause }, 0));
+        let Some(stream) = self.stream.take().or_else(|| self.another_stream()) else { return };
+        self.tries.asked.add(stream.connection().endpoint);
+
+        let table = self.kept.table.lock();
         let due = table.sessions.values().filter(|kept| kept.due <= now + kept.interval / 2);
         let mut due: Vec<_> = due.collect();
         due.sort_by_key(|kept| kept.due);
         due.truncate(SESSIONS_MAX);
-        let shortest = due.iter().map(|kept| kept.interval).min().unwrap_or_default();
-        let sessions = due.into_iter().map(|kept| kept.lease.clone()).collect();
-        let mut response_timeout = shortest * 2 / 3;
-        if self.link.watermark.successor().is_some() {
-            response_timeout = response_timeout.min(REPLACED_TIMEOUT_MAX);
+        if let Some(interval) = due.iter().map(|kept| kept.interval).max() {
+            let leases = due.into_iter().map(|kept| kept.lease.clone()).collect();
+            self.in_flight.send(&self.link, stream, leases, interval * INTERVALS_PER_TTL);
         }
-        Action::Send { sessions, response_timeout }
     }
 
-    /// Sends one keep-alive request, and returns the sessions that the response reports as ended.
-    async fn exchange(
-        &mut self,
-        sessions: &[Arc<Lease>],
-        response_timeout: Duration,
-    ) -> Result<Vec<SessionId>, Error> {
-        let sessions = sessions.iter().map(|lease| lease.id().into()).collect();
-        let request = v1::KeepAliveRequest { sessions };
-        let link = self.link.clone();
-        let stream = match self.stream.take() {
-            Some(stream) => stream,
-            None => KeepAliveStream::new(self.pick()),
-        };
-        let stream = self.stream.insert(stream);
-
-        let pause = (response_timeout / CONNECTIONS_PER_REQUEST).max(link.pool.stagger());
-        let hedged = hedge(&link, stream.connection().clone(), &request, pause);
-        let (faster, ended) = tokio::select! {
-            biased;
-            ended = stream.renew(&link, request.clone()) => return ended,
-            () = sleep(response_timeout) => return Err(Error::timed_out(Effect::None, response_timeout)),
-            hedged = hedged => hedged,
-        };
-        self.stream = Some(faster);
-        Ok(ended)
+    /// Returns a stream to the next endpoint that is worth a try.
+    fn another_stream(&mut self) -> Option<KeepAliveStream> {
+        let (pool, asked) = (&self.link.pool, &mut self.tries.asked);
+        let silent = self.in_flight.connections();
+        let mut connections =
+            (0..pool.len()).map(|_| pool.connection_except(pool.pick_again(asked), &silent));
+        connections.find_map(|connection| connection.map(KeepAliveStream::new))
     }
 
-    fn pick(&mut self) -> Arc<Connection> {
-        let pool = &self.link.pool;
-        if self.tried.len() >= pool.len() {
-            self.responders = Responders::default();
-        }
-        pool.connection(pool.pick_again(&mut self.tried))
-    }
+    fn answered(&mut self, request: &Request, stream: KeepAliveStream, ended: &[SessionId]) {
+        self.link.pool.served(&request.connection);
+        self.stream = Some(stream);
+        self.in_flight = InFlight::default();
+        self.tries = Tries::default();
 
-    fn answered(&mut self, sent: &[Arc<Lease>], ended: &[SessionId], t0: Duration, now: Instant) {
-        if let Some(stream) = &self.stream {
-            self.link.pool.served(stream.connection());
-        }
-        (self.tried, self.rounds) = (TriedEndpoints::default(), 0);
-        self.responders = Responders::default();
         let mut table = self.kept.table.lock();
-        for lease in sent {
+        for lease in &request.leases {
             if ended.contains(&lease.id()) {
                 lease.end(SessionLoss::Ended);
                 table.sessions.remove(&lease.id());
                 continue;
             }
             let counts_from_response = InternalMutation::LeaseFromResponse.is_planted();
-            lease.extend(if counts_from_response { lease.now() } else { t0 });
+            lease.extend(if counts_from_response { lease.now() } else { request.t0 });
             if let Some(kept) = table.sessions.get_mut(&lease.id()) {
-                kept.due = now + kept.interval;
+                kept.due = request.sent_at + kept.interval;
             }
         }
     }
 
-    /// Fails over to another coordinator, backing off only once all have been tried.
-    async fn failed(&mut self, error: &Error, sent_at: Instant, response_timeout: Duration) {
+    /// Records that a request has failed or is late.
+    fn failed(&mut self, request: &Request, error: &Error) {
         let is_denied =
             matches!(error.reason(), Some(Reason::PermissionDenied | Reason::Unauthenticated));
-        if is_denied && self.rounds == 0 {
+        if is_denied && self.tries.rounds == 0 {
             log::warn!(%error, "a keep-alive was refused");
         }
-        let pool = &self.link.pool;
-        if let Some(stream) = self.stream.take() {
-            let index = stream.connection().endpoint;
-            log::debug!(endpoint = %pool.endpoint(index), %error, "keep-alive failed");
-            pool.failed(stream.connection(), sent_at, error);
-            self.tried.add(index);
-            match error.reason() {
-                Some(Reason::WrongCluster) => self.responders.has_other_cluster = true,
-                Some(_) => self.responders.may_have_own_cluster = true,
-                None => {}
-            }
-        }
-        if self.tried.len() >= pool.len() {
-            // A restore ends every session, and so does a cluster that was set up anew. What they held may be granted again.
-            let is_replaced =
-                self.responders.has_other_cluster && !self.responders.may_have_own_cluster;
-            if is_replaced || self.link.watermark.successor().is_some() {
-                let sessions = std::mem::take(&mut self.kept.table.lock().sessions);
-                sessions.values().for_each(|kept| kept.lease.end(SessionLoss::Ended));
-            }
+        let (pool, connection) = (&self.link.pool, &request.connection);
+        log::debug!(endpoint = %pool.endpoint(connection.endpoint), %error, "keep-alive failed");
+        pool.failed(connection, request.sent_at, error);
+        self.end_if_replaced(request, error);
+    }
+
+    /// Plans the try after an error. It backs off only once all endpoints have been asked.
+    fn fail_over(&mut self, timeout: Duration) {
+        let (endpoints, tries) = (self.link.pool.len(), &mut self.tries);
+        tries.next_at = None;
+        if tries.asked.len() >= endpoints {
             // A round with few endpoints has met few coordinators, so the next one comes sooner.
-            let endpoints = u32::try_from(pool.len()).unwrap_or(u32::MAX).min(TRIES_PER_TIMEOUT);
-            let wait_max = response_timeout * endpoints / TRIES_PER_TIMEOUT;
-            let wait = delay(self.link.config.backoff, self.rounds).min(wait_max);
-            self.rounds = self.rounds.saturating_add(1);
-            tokio::time::sleep(wait).await;
+            let endpoints = u32::try_from(endpoints).unwrap_or(u32::MAX).min(TRIES_PER_TIMEOUT);
+            let wait_max = timeout * endpoints / TRIES_PER_TIMEOUT;
+            let wait = delay(self.link.config.backoff, tries.rounds).min(wait_max);
+            tries.next_at = Some(Instant::now() + wait);
+            tries.rounds = tries.rounds.saturating_add(1);
         }
     }
-}
 
-/// Sends `request` over one more connection after each `pause` at most: those of the other endpoints, and then maybe new ones. Returns the
-/// first stream that responds, and the sessions that have ended. It never fails, since `slow` may still respond.
-async fn hedge(
-    link: &Link,
-    slow: Arc<Connection>,
-    request: &v1::KeepAliveRequest,
-    pause: Duration,
-) -> (KeepAliveStream, Vec<SessionId>) {
-    let mut tried = TriedEndpoints::default();
-    tried.add(slow.endpoint);
-    let mut asked = vec![slow];
-    let mut renewals = FuturesUnordered::new();
-    // Without jitter, the clients of a round-robin balancer would keep their order, and each meet the same coordinator again.
-    let jittered = || Instant::now() + delay(Backoff { min: pause, max: pause }, 0);
-    let mut next_at = jittered();
-    loop {
-        tokio::select! {
-            biased;
-            Some((stream, result)) = renewals.next() => match result {
-                Ok(ended) => return (stream, ended),
-                Err(error) => log::debug!(%error, "a hedged keep-alive failed"),
-            },
-            () = sleep_until(next_at) => {
-                next_at = jittered();
-                let connection = link.pool.connection_except(link.pool.pick_again(&mut tried), &asked);
-                asked.push(connection.clone());
-                let mut stream = KeepAliveStream::new(connection);
-                renewals.push(async move {
-                    let result = stream.renew(link, request.clone()).await;
-                    (stream, result)
-                });
-            }
+    /// Ends all sessions once every endpoint has failed, if another cluster has taken the place of theirs.
+    fn end_if_replaced(&mut self, request: &Request, error: &Error) {
+        let failures = &mut self.tries.failures;
+        match error.reason() {
+            Some(Reason::WrongCluster) => failures.has_other_cluster = true,
+            Some(_) => failures.may_have_own_cluster = true,
+            None => {}
+        }
+        for failed in self.in_flight.late().chain([request]) {
+            failures.endpoints.add(failed.connection.endpoint);
+        }
+        if failures.endpoints.len() < self.link.pool.len() {
+            return;
+        }
+
+        // A restore ends every session, and so does a cluster that was set up anew. What they held may be granted again.
+        let Failures { has_other_cluster, may_have_own_cluster, .. } = std::mem::take(failures);
+        if has_other_cluster && !may_have_own_cluster || self.link.watermark.successor().is_some() {
+            let sessions = std::mem::take(&mut self.kept.table.lock().sessions);
+            sessions.values().for_each(|kept| kept.lease.end(SessionLoss::Ended));
         }
     }
 }

@@ -11,6 +11,7 @@
 
 mod clock;
 mod holding;
+mod in_flight;
 mod keeper;
 mod lease;
 mod opening;

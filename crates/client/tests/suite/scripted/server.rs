@@ -103,6 +103,8 @@ pub(crate) enum Behaviour {
     /// Answers them.
     #[default]
     Answer,
+    /// Answers each after so long.
+    AnswerAfter(Duration),
     /// Takes them and says nothing.
     Silent,
     /// Ends the stream.
@@ -250,10 +252,13 @@ impl Sessions {
     ) -> Option<Result<v1::KeepAliveResponse, Status>> {
         self.kept.lock().push((Instant::now(), request.clone()));
         let behaviour = *self.behaviour.lock();
+        if let Behaviour::AnswerAfter(pause) = behaviour {
+            tokio::time::sleep(pause).await;
+        }
         match behaviour {
             Behaviour::Silent => None,
             Behaviour::Break => Some(Err(Status::unavailable("out of contact"))),
-            Behaviour::Answer => {
+            Behaviour::Answer | Behaviour::AnswerAfter(_) => {
                 let gone = self.ended.lock().clone();
                 let ended = request.sessions.into_iter().filter(|id| gone.contains(id)).collect();
                 Some(Ok(v1::KeepAliveResponse { header: Some(header(1)), ended }))

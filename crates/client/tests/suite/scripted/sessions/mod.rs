@@ -84,6 +84,46 @@ async fn keep_alives_fail_over_when_their_stream_breaks_or_gets_no_response() {
 }
 
 #[tokio::test(crate = "simulated")]
+async fn a_session_outlasts_an_overload_that_delays_every_response() {
+    for count in 1..=3 {
+        let all: Vec<_> = (0..count).map(|_| Coordinator::new([])).collect();
+        let endpoints: Vec<_> = all.iter().map(Coordinator::endpoint).collect();
+        let session = open(&without_deduplication(&endpoints)).await.unwrap();
+        for coordinator in &all {
+            coordinator.behave(Behaviour::AnswerAfter(TTL * 4 / 10));
+        }
+        tokio::time::sleep(6 * TTL).await;
+        assert!(session.is_valid(), "with {count} endpoints");
+    }
+}
+
+#[tokio::test(crate = "simulated")]
+async fn the_slow_coordinators_of_a_cluster_are_not_asked_again_while_a_keep_alive_waits() {
+    let all = [(); 3].map(|()| Coordinator::new([]));
+    let client = without_deduplication(&all.each_ref().map(Coordinator::endpoint));
+    let session = open(&client).await.unwrap();
+    for coordinator in &all {
+        coordinator.behave(Behaviour::Silent);
+    }
+    assert_eq!(session.lost().await, SessionLoss::Unheard);
+    assert_eq!(all.each_ref().map(|it| it.keep_alives().len()), [1; 3]);
+}
+
+#[tokio::test(crate = "simulated")]
+async fn a_short_session_does_not_wait_for_the_keep_alive_of_a_long_one() {
+    let (first, second) = (Coordinator::new([]), Coordinator::new([]));
+    let client = without_deduplication(&[first.endpoint(), second.endpoint()]);
+    let long = client.open_session(SessionOptions::new(60 * TTL)).await.unwrap();
+    first.behave(Behaviour::Silent);
+    tokio::time::sleep(20 * TTL + TTL / 10).await;
+    assert_eq!((first.keep_alives().len(), second.keep_alives().len()), (1, 0));
+
+    let short = open(&client).await.unwrap();
+    tokio::time::sleep(2 * TTL).await;
+    assert!(long.is_valid() && short.is_valid());
+}
+
+#[tokio::test(crate = "simulated")]
 async fn without_responses_a_lease_ends_before_the_cluster_may_expire_it() {
     let one = Coordinator::new([]);
     let client = client(&[one.endpoint()]);
