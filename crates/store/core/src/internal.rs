@@ -43,8 +43,8 @@ pub use crate::{
     registry::{
         policy::timing,
         unsettled::{
-            moving_partitions, owned_by, started_unsettled, started_unsettled_in, unsettled,
-            unsettled_in, with_unsettled_and_replicas,
+            irregular_in, moving_partitions, owned_by, started_unsettled, started_unsettled_in,
+            unsettled, unsettled_in, with_unsettled_and_replicas,
         },
     },
     sessions::{

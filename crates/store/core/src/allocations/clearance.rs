@@ -10,12 +10,13 @@ use std::collections::BTreeMap;
 
 use crate::{
     access::lost_pools::has_lost_pool,
-    allocations::{grant::covers, pool::AllocationState},
+    allocations::{grant::covers, holding::Holding, needs::PartitionNeeds, pool::AllocationState},
     base::{
         key::{AllocationId, Key, PartitionId},
         level::WITH_NEEDS,
         name::Name,
     },
+    registry::set::{Set, new_partition},
     store::{
         record::{Network, Partition},
         state::State,
@@ -41,19 +42,37 @@ pub struct Clearance<'a> {
     state: &'a State,
     /// The first partition that waits, of each network that was read.
     networks: BTreeMap<Name, Option<PartitionId>>,
+    /// Whether each name that was read is that of a set in which nothing is needed or held.
+    plain_sets: BTreeMap<Name, bool>,
 }
 
 impl<'a> Clearance<'a> {
     /// Reads nothing yet.
     #[must_use]
     pub fn of(state: &'a State) -> Self {
-        Self { state, networks: BTreeMap::new() }
+        Self { state, networks: BTreeMap::new(), plain_sets: BTreeMap::new() }
+    }
+
+    /// Returns whether a partition with this record needs only a place on a worker, and holds nothing else. It then waits for
+    /// nothing, and its requirement is met. Most shards are like that, and this reads only their set, once.
+    pub fn is_plain(&mut self, id: &PartitionId, partition: &Partition) -> bool {
+        let plain = new_partition();
+        if !partition.processes.is_empty()
+            || (&partition.demand, &partition.requires) != (&plain.demand, &plain.requires)
+        {
+            return false;
+        }
+        let is_plain = self.plain_sets.entry(id.network.clone());
+        *is_plain.or_insert_with(|| is_plain_set(self.state, &id.network))
     }
 
     /// Returns what a partition waits for, or `None` if it may be assigned.
     pub fn awaited(&mut self, id: &PartitionId) -> Option<Awaited> {
         let state = self.state;
         if state.level() < WITH_NEEDS {
+            return None;
+        }
+        if state.partition(id).is_some_and(|partition| self.is_plain(id, partition)) {
             return None;
         }
         if let Some(own) = awaited_by(state, id) {
@@ -75,6 +94,15 @@ impl State {
     pub fn may_assign(&self, id: &PartitionId) -> bool {
         Clearance::of(self).awaited(id).is_none()
     }
+}
+
+fn is_plain_set(state: &State, name: &Name) -> bool {
+    let Some(set) = state.value::<Set>(&Key::set(name)) else { return false };
+    set.needs.is_empty()
+        && set.requires.is_empty()
+        && state.all_in::<PartitionNeeds>(name).next().is_none()
+        && state.all_in::<Holding>(name).next().is_none()
+        && state.allocations_in(name).next().is_none()
 }
 
 /// Ignores the other partitions of a network.

@@ -5,17 +5,20 @@
 //!
 //! Invariant: the index is derived from the records and updated with every change.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, collections::BTreeSet};
 
 use bytes::Bytes;
 
 use crate::{
     base::{
-        key::{Key, KeyRange},
+        key::{Key, KeyRange, PartitionId},
         name::Name,
     },
     connections::connection::ConnectionState,
-    registry::{standbys::Replicas, status::OwnerState},
+    registry::{
+        standbys::Replicas,
+        status::{OwnerState, PartitionStatus},
+    },
     store::{
         key_map::KeyMap,
         kind::RecordValue,
@@ -76,7 +79,7 @@ pub fn started_unsettled_in<'a>(
     state: &'a State,
     network: &Name,
 ) -> impl Iterator<Item = Found<'a, Partition>> + use<'a> {
-    partitions_in(state, &state.in_use.unsettled.started, network)
+    found_in(state, &state.in_use.unsettled.started, network)
 }
 
 /// Returns the partitions of one set or network that are unowned, moving or deleted.
@@ -84,7 +87,19 @@ pub fn unsettled_in<'a>(
     state: &'a State,
     network: &Name,
 ) -> impl Iterator<Item = Found<'a, Partition>> + use<'a> {
-    partitions_in(state, &state.in_use.unsettled.all, network)
+    found_in(state, &state.in_use.unsettled.all, network)
+}
+
+/// Returns the partitions of a set that may not simply be served by their owners: those that are unsettled, have an unsettled
+/// status, or take part in a split.
+#[must_use]
+pub fn irregular_in(state: &State, set: &Name) -> BTreeSet<PartitionId> {
+    let partitions = unsettled_in(state, set).filter_map(|(key, ..)| key.as_partition());
+    let statuses = found_in::<PartitionStatus>(state, &state.in_use.unsettled.all, set);
+    let statuses = statuses.filter_map(|(key, ..)| key.id::<PartitionStatus>());
+    let replicas = state.all_in::<Replicas>(set);
+    let splits = replicas.filter(|(_, it)| it.parent.is_some() || it.splits_into.is_some());
+    partitions.chain(statuses).chain(splits.map(|(id, _)| id)).collect()
 }
 
 /// Returns the sets and networks that have both unsettled partitions and records of [`Replicas`].
@@ -120,12 +135,12 @@ pub fn owned_by<'a>(state: &'a State, worker: &Name) -> impl Iterator<Item = Fou
         .filter(move |(.., it)| it.owner.as_ref().is_some_and(|owner| owner.worker == *worker))
 }
 
-fn partitions_in<'a>(
+fn found_in<'a, T: RecordValue + 'a>(
     state: &'a State,
     index: &'a KeyMap<()>,
     network: &Name,
-) -> impl Iterator<Item = Found<'a, Partition>> + use<'a> {
-    let range = KeyRange::in_network(Partition::KIND, network);
+) -> impl Iterator<Item = Found<'a, T>> + use<'a, T> {
+    let range = KeyRange::in_network(T::KIND, network);
     let keys = index.iter_from(&range.first());
     keys.take_while(move |(key, ())| range.contains(key)).filter_map(|(key, ())| find(state, key))
 }

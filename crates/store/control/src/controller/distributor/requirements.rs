@@ -14,8 +14,8 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
-    AllocationStatus, Holder, Holding, Key, KeyRange, Kind, Name, Network, PartitionId,
-    PartitionNeeds, Record, Revision, Set, State,
+    AllocationStatus, Holder, Holding, Key, KeyRange, Kind, Name, Network, Partition, PartitionId,
+    PartitionNeeds, Record, RecordValue as _, Revision, Set, State, internal::needs::Clearance,
 };
 
 use crate::controller::changes::{self, Changed};
@@ -58,9 +58,10 @@ impl Requirements {
             return;
         };
         let mut has_new_rights = false;
+        let mut clearance = Clearance::of(state);
         for change in changes {
             has_new_rights |= matches!(change.key.kind, Kind::Role | Kind::Account);
-            self.changed(state, &change);
+            self.changed(state, &mut clearance, &change);
         }
         // Any set or network that names a pool may have lost or regained it.
         if has_new_rights {
@@ -108,12 +109,14 @@ impl Requirements {
         }
     }
 
-    fn changed(&mut self, state: &State, change: &Changed<'_>) {
+    fn changed(&mut self, state: &State, clearance: &mut Clearance<'_>, change: &Changed<'_>) {
         let Changed { key, before, after, .. } = *change;
         match key.kind {
-            Kind::Partition | Kind::PartitionNeeds | Kind::Holding => {
-                let id = key.as_partition().or_else(|| key.id::<PartitionNeeds>());
-                id.or_else(|| key.id::<Holding>()).iter().for_each(|id| self.recheck(state, id));
+            // If the record has changed again, that change follows.
+            Kind::Partition => self.recheck_record(state, clearance, key, after),
+            Kind::PartitionNeeds | Kind::Holding => {
+                let id = key.id::<PartitionNeeds>().or_else(|| key.id::<Holding>());
+                id.iter().for_each(|id| self.recheck(state, id));
             }
             Kind::Set => key.id::<Set>().iter().for_each(|name| self.recheck_network(state, name)),
             Kind::Pool => {
@@ -147,18 +150,36 @@ impl Requirements {
 
     fn recheck_network(&mut self, state: &State, network: &Name) {
         let range = KeyRange::in_network(Kind::Partition, network);
-        for (key, _) in state.range(&range) {
-            key.as_partition().iter().for_each(|id| self.recheck(state, id));
+        let mut clearance = Clearance::of(state);
+        for (key, record) in state.range(&range) {
+            self.recheck_record(state, &mut clearance, key, Some(&record.value));
         }
     }
 
+    /// Like [`Self::recheck`], without reading the state for a shard that needs nothing.
+    fn recheck_record(
+        &mut self,
+        state: &State,
+        clearance: &mut Clearance<'_>,
+        key: &Key,
+        record: Option<&Record>,
+    ) {
+        let Some(id) = key.as_partition() else { return };
+        let is_plain = record.and_then(Partition::of).is_some_and(|it| clearance.is_plain(&id, it));
+        self.note(&id, is_plain || state.requirement_is_met(&id));
+    }
+
     fn recheck(&mut self, state: &State, id: &PartitionId) {
+        self.note(id, state.requirement_is_met(id));
+    }
+
+    fn note(&mut self, id: &PartitionId, is_met: bool) {
         self.tried.retain(|_, tried| {
             tried.remove(id);
             !tried.is_empty()
         });
         self.refused.remove(id);
-        if state.requirement_is_met(id) {
+        if is_met {
             self.unmet.remove(id);
         } else {
             self.unmet.insert(id.clone());

@@ -1,9 +1,10 @@
 //! The calls of `PartitionService` that manage shard sets. `quorate_core` knows how a set is stored.
 
 use quorate_core::{
-    Command, EdgeEnd, EdgeId, Filter, KeyRange, Kind, Name, Reason, RecordValue as _, Rejection,
-    Reply, Right, SetCommand, ShardSetOptions, Stamp, State, apply,
+    Command, EdgeEnd, EdgeId, Filter, Key, KeyRange, Kind, Name, Partition, Reason,
+    RecordValue as _, Rejection, Reply, Right, SetCommand, ShardSetOptions, Stamp, State, apply,
     internal::{
+        irregular_in,
         link::{LinkCommand, edges_from},
         policy::PolicyCommand,
         shard_set::{
@@ -254,15 +255,23 @@ fn outline(state: &State, set: &ShardSet) -> v1::ShardSet {
     }
 }
 
-/// Describes a set, and counts its shards by the state of their routes.
+/// Describes a set, and counts its shards by the state of their routes. It reads no route of a shard that is simply served.
 pub(crate) fn summary(state: &State, set: &ShardSet) -> v1::ShardSet {
     let mut summary = outline(state, set);
 
+    // A set that is still stored as a network may have merged partitions, which no index knows.
+    let examined = match state.get(&Key::set(&set.name)) {
+        Some(_) => irregular_in(state, &set.name),
+        None => state.all_in::<Partition>(&set.name).map(|(id, _)| id).collect(),
+    };
+    summary.serving = state.partitions_in(&set.name);
+
     let all = Filter::default();
     let rows = Rows::new(state, &all, None);
-    let partitions = KeyRange::in_network(Kind::Partition, &set.name);
-    for (_, row) in rows.list(View::Routes, &partitions, state.revision()) {
-        let Some(route) = Route::of(&row.value) else { continue };
+    for id in examined {
+        let row = rows.get(&View::Routes.key(&Key::partition(&id)), state.revision());
+        let Some(route) = row.as_ref().and_then(|row| Route::of(&row.value)) else { continue };
+        summary.serving -= 1;
         let counter = match route.state {
             RouteState::Serving => &mut summary.serving,
             RouteState::Loading => &mut summary.loading,

@@ -8,7 +8,7 @@ use quorate_core::{
     fixtures::{name, register_worker},
     internal::{
         lease::PoolCommand,
-        needs::{holding_of, is_outdated},
+        needs::{Clearance, holding_of, is_outdated},
         policy::{Drain, PolicyCommand},
         status::Report,
     },
@@ -136,6 +136,10 @@ impl Walk {
         let world = &self.world;
         let mut in_use = BTreeSet::new();
         for (id, partition) in world.partitions() {
+            if Clearance::of(&world.state).is_plain(&id, &partition) {
+                assert!(world.state.requirement_is_met(&id), "{id} counts as plain");
+                assert_eq!(world.state.requirement(&id), None);
+            }
             let Some((owner, epoch)) = partition.owner.as_ref().zip(partition.epoch) else {
                 continue;
             };
