@@ -143,6 +143,11 @@ impl Identity {
         self.0.as_ref()?.account.as_ref()
     }
 
+    /// Returns whether the caller is remote, and has shown no credentials that name an account.
+    pub(crate) fn is_anonymous(&self) -> bool {
+        self.0.is_some() && self.account().is_none()
+    }
+
     /// Records that a call was denied after its authentication, for the alert `access_denied`.
     pub(crate) fn note_denial(&self, message: &str) {
         if let Some(Credentials { account: Some(account), auth_policy, .. }) = self.0.as_deref() {

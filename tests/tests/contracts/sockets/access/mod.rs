@@ -220,12 +220,18 @@ async fn anonymous_clients_may_do_everything_until_their_account_gets_roles() {
     let of_bob = found.iter().find(|it| it.id == session.id()).unwrap();
     assert_eq!(account_and_label(&of_bob.label).0, Some("bob"));
 
+    let refused = plain.put_account(&AccountName::anonymous(), []).await.unwrap_err();
+    assert!(refused.message().contains("lock yourself out"), "{refused}");
+
     allow(&admin, "reader", &["read keys"]).await;
     admin.put_account(&AccountName::anonymous(), [name("reader")]).await.unwrap();
     assert!(plain.get("a").await.unwrap().value.is_some());
     assert_eq!(plain.put("a", "2").await.unwrap_err().reason(), Some(Reason::PermissionDenied));
     let refused = plain.end_session(session.id()).await.unwrap_err();
     assert!(refused.message().contains("belongs to another account"), "{refused}");
+
+    admin.put_account(&AccountName::anonymous(), []).await.unwrap();
+    assert_eq!(plain.get("a").await.unwrap_err().reason(), Some(Reason::Unauthenticated));
     cluster.shutdown().await;
 }
 

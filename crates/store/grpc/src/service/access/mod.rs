@@ -5,7 +5,9 @@ pub(crate) mod tokens;
 
 use std::collections::BTreeSet;
 
-use quorate_core::{AccessChange, Account, Command, Key, RecordValue as _, Role, State, Token};
+use quorate_core::{
+    AccessChange, Account, AccountName, Command, Key, RecordValue as _, Role, State, Token,
+};
 use quorate_proto::{
     ConvertError,
     convert::{
@@ -76,6 +78,11 @@ impl AccessService for Access {
     ) -> Result<Response<v1::PutAccountResponse>, Status> {
         let (request, caller) = self.writer.open(request);
         let (name, roles) = (account_name(&request.name, "name")?, roles(request.roles)?);
+        // Without TLS nobody can authenticate, so nobody could undo it.
+        if name == AccountName::anonymous() && roles.is_empty() && caller.identity.is_anonymous() {
+            let rule = "must not be empty for anonymous unless you authenticate, or you would lock yourself out";
+            return Err(ConvertError::new("roles", rule).into());
+        }
         let change = AccessChange::PutAccount { name, roles: roles.into_iter().collect() };
         let header = self.change(change, request.context, caller).await?;
         Ok(Response::new(v1::PutAccountResponse { header }))
