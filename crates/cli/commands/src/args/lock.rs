@@ -66,7 +66,7 @@ The arguments of the command are never recorded.
 
 Exit code: that of the command (128 + N if signal N ended it); 1 if the lock was not free within
 --wait; 6 if the lock was lost while the command ran, because the cluster was unreachable for
-too long or somebody deleted the lock's key.
+too long or somebody evicted the lock's session.
 
 When the lock is lost, the command is stopped before another client can get the lock. A supervisor
 process sends SIGTERM to the command and all its descendants when 64% of the TTL has passed since

@@ -275,7 +275,7 @@ again.
 
 Examples:
   quorate shards sync ingest tenants.txt --dry-run
-  list-tenants | quorate shards sync ingest -";
+  list-tenants > tenants.txt && quorate shards sync ingest tenants.txt";
 
 const LIST_EXAMPLES: &str = "\
 Examples:

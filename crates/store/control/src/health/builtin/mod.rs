@@ -35,7 +35,7 @@
 //! | `source_lagging` | a source [falls further and further behind](docs/dataflow/messages.md#lag) |
 //! | `deployment_stalled` | a [pending change](docs/dataflow/messages.md#changing-a-running-network) of a network makes no progress, or was rejected when the cluster tried to apply it |
 //! | `link_failing` | a worker's [links](docs/concepts/connections.md#alerts) stay down or keep breaking, or messages wait for a process that no worker runs |
-//! | `link_unknown` | a link carries connections, but neither of its two workers [reports](docs/concepts/connections.md#alerts) its state |
+//! | `link_unknown` | a link carries connections of a dataflow network, but neither of its two workers [reports](docs/dataflow/ownership.md#connections-and-links) its state |
 //! | `partition_releasing` | a worker was asked to release a partition, and takes too long to do so. If more than 4,096 partitions of one set have this problem, a single alert is raised for the whole set |
 //! | `dead_letters_growing` | a message of a dataflow network failed in the last minute |
 //! | `input_skipped` | a dataflow source had to skip input, for example because messages were deleted before it read them |

@@ -163,7 +163,7 @@ settings! {
     pool_tenants_max: Number = 1_000, 1..=10_000;
     /// Maximum number of pools.
     pools_max: Number = 1_000, 1..=100_000;
-    /// Maximum number of records in one response.
+    /// Maximum number of records in one response to a read of a range, or to a list of allocations.
     range_records_max: Number = 10_000, 1..=1_000_000;
     /// Maximum size of the records that one transaction returns, in bytes.
     reply_bytes_max: Bytes = 16 * MIB, KIB..=128 * MIB;
