@@ -38,9 +38,9 @@ use crate::args::{Cli, Command};
 
 /// How long the runtime's remaining tasks may delay the exit.
 const RUNTIME_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a coordinator's allocator keeps freed pages. It purges only while it works, so with its default of
-/// a second, what a burst has freed stays resident for as long as the coordinator is idle afterwards.
-const PURGE_DELAY_MS: u16 = 25;
+/// How long a thread for blocking work stays idle before it ends. Each has megabytes of the allocator's pages to itself, and
+/// tokio uses its idle threads in turn, so with the default of 10 s a leader would keep all that it has ever started.
+const THREAD_KEEP_ALIVE: Duration = Duration::from_millis(500);
 
 /// Runs the command line of this process. Only for the `quorate` binary.
 pub fn main() -> ExitCode {
@@ -63,7 +63,7 @@ pub fn main() -> ExitCode {
 fn run(cli: Cli) -> Result<ExitCode> {
     let is_coordinator = matches!(cli.command, Command::Serve(_));
     if is_coordinator {
-        heap::set_purge_delay(PURGE_DELAY_MS);
+        heap::assume_small_pages();
     }
 
     let runtime = runtime(is_coordinator).context("cannot start the runtime")?;
@@ -77,6 +77,9 @@ fn run(cli: Cli) -> Result<ExitCode> {
 /// runs, and go out in one write. A coordinator leaves one core to its consensus thread.
 fn runtime(is_coordinator: bool) -> io::Result<Runtime> {
     let mut builder = Builder::new_multi_thread();
+    if is_coordinator {
+        builder.thread_keep_alive(THREAD_KEEP_ALIVE);
+    }
     if is_coordinator && env::var_os("TOKIO_WORKER_THREADS").is_none() {
         builder.worker_threads(thread::available_parallelism().map_or(2, usize::from).max(2) - 1);
     }

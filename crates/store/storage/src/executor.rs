@@ -1,6 +1,11 @@
 //! Runs blocking work, and throttles background work in favor of writes.
 
-use std::{io, sync::atomic::Ordering, thread, time::Duration};
+use std::{
+    io,
+    sync::atomic::Ordering,
+    thread,
+    time::{Duration, Instant},
+};
 
 use quorate_platform::{set_thread_niceness, thread_time};
 use tokio::{sync::oneshot, task::JoinHandle};
@@ -23,6 +28,24 @@ pub(crate) async fn run<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<T> {
     Job::start(executor, work).result().await
+}
+
+/// Like [`run`], for work that only computes. Also returns how long it has waited for a CPU, which is zero in a simulation.
+pub(crate) async fn run_timed<T: Send + 'static>(
+    executor: Executor,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> io::Result<(T, Duration)> {
+    if executor == Executor::Tasks {
+        return Ok((work(), Duration::ZERO));
+    }
+    let began = Instant::now();
+    let timed = move || {
+        let before = thread_time();
+        let result = work();
+        let computed = thread_time().saturating_sub(before);
+        (result, began.elapsed().saturating_sub(computed))
+    };
+    run(executor, timed).await
 }
 
 /// Blocking work that runs concurrently with its owner.
@@ -118,9 +141,24 @@ impl<'a> Throttle<'a> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Instant;
-
     use super::*;
+
+    #[tokio::test]
+    async fn the_time_that_work_spends_off_the_cpu_is_its_wait() {
+        let time = Duration::from_millis(20);
+        let work = move || {
+            let until = thread_time() + time;
+            while thread_time() < until {}
+            thread::sleep(time);
+        };
+
+        let began = Instant::now();
+        let ((), wait) = run_timed(Executor::Threads, work).await.unwrap();
+        assert!(wait + time <= began.elapsed(), "computing is no wait: {wait:?}");
+        // The portable clock cannot tell the two apart.
+        assert!(wait >= time / 2 || quorate_platform::boot_time().is_none(), "{wait:?}");
+        assert_eq!(run_timed(Executor::Tasks, work).await.unwrap(), ((), Duration::ZERO));
+    }
 
     #[test]
     fn long_work_pauses_when_the_log_has_grown() {

@@ -10,7 +10,7 @@
 use std::{
     io,
     sync::{Arc, atomic::Ordering},
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use futures::{Stream, StreamExt};
@@ -32,7 +32,7 @@ use quorate_core::{
 use crate::{
     checkpoint::{Checkpoint, CheckpointBuilder, Checkpoints},
     error::Fatal,
-    executor::{Executor, run},
+    executor::{Executor, run_timed},
     log::{Shared, entry_bytes},
     metrics::Metrics,
     raft_types::{Entry, LogId, Outcomes, Snapshot, SnapshotMeta, StoredMembership, TypeConfig},
@@ -103,9 +103,10 @@ impl StateMachine {
         };
         let apply = move || {
             let batch = if is_small { batch } else { machine.decode(&entry)? };
-            Ok(machine.apply_decoded(entry, batch))
+            io::Result::Ok(machine.apply_decoded(entry, batch))
         };
-        run(self.executor, apply).await?
+        let (outcomes, cpu_wait) = run_timed(self.executor, apply).await?;
+        Ok(Outcomes { cpu_wait, ..outcomes? })
     }
 
     /// Applies an entry and publishes the view after it.
@@ -131,7 +132,7 @@ impl StateMachine {
             true => self.published.change_in_place(apply),
             false => self.published.change_copy(apply),
         };
-        Outcomes { term, index, outcomes }
+        Outcomes { term, index, outcomes, cpu_wait: Duration::ZERO }
     }
 
     /// Decodes an entry's commands. Returns `None` for blank and membership entries.

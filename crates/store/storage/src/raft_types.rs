@@ -1,7 +1,7 @@
 //! The types that parameterize openraft. They stay inside `storage` and `node`: the wire and disk
 //! formats have their own.
 
-use std::fmt;
+use std::{fmt, time::Duration};
 
 use bytes::Bytes;
 use quorate_core::{Batch, Level, LogIndex, Outcome, Request, Term, base::codec};
@@ -174,6 +174,8 @@ pub struct Outcomes {
     pub index: LogIndex,
     /// One result per command.
     pub outcomes: Vec<Outcome>,
+    /// How long the entry has waited for a CPU while it was applied. Zero for an entry that was cheap enough to apply inline.
+    pub cpu_wait: Duration,
 }
 
 impl fmt::Display for Outcomes {

@@ -29,15 +29,25 @@ pub fn trim() {
     }
 }
 
-/// Sets how long mimalloc keeps freed pages for reuse, unless `MIMALLOC_PURGE_DELAY` does. Call it before the
-/// process starts a thread.
+/// Tells mimalloc that this process has no huge pages. Otherwise it returns freed memory only in aligned blocks of 2 MiB. Call
+/// it before the process starts a thread.
 #[cfg(feature = "mimalloc")]
-pub fn set_purge_delay(delay_ms: u16) {
-    use libmimalloc_sys::{mi_option_purge_delay, mi_option_set_default};
+pub fn assume_small_pages() {
+    use libmimalloc_sys::{mi_option_allow_thp, mi_option_set_default};
 
     #[expect(unsafe_code, reason = "no safe binding exists")]
     // SAFETY: the call takes no pointer. It stores one word without a lock, which no other thread reads yet.
     unsafe {
-        mi_option_set_default(mi_option_purge_delay, delay_ms.into());
+        mi_option_set_default(mi_option_allow_thp, 0);
+    }
+}
+
+/// Returns mimalloc's freed pages to the system now. By itself, it does so only when further pages are allocated or freed.
+#[cfg(feature = "mimalloc")]
+pub fn purge() {
+    #[expect(unsafe_code, reason = "no safe binding exists")]
+    // SAFETY: the call takes no pointer, and any thread may make it at any time.
+    unsafe {
+        libmimalloc_sys::mi_collect(true);
     }
 }

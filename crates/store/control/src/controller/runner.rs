@@ -38,8 +38,8 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// Minimum pause after a command that failed or changed nothing.
 const BACKOFF: Duration = Duration::from_millis(200);
 
-/// A controller follows up to this many changes on the thread that serves clients, which takes a few milliseconds.
-const INLINE_CHANGES_MAX: usize = 1_024;
+/// A controller follows up to this many changes on the thread that serves clients, which takes about a millisecond.
+const INLINE_CHANGES_MAX: usize = 256;
 
 /// A reconcile loop's decision logic. `Default` is the empty state that it has on a new leader.
 pub(super) trait Controller: Default + Send + Sync + 'static {

@@ -25,14 +25,35 @@ pub(crate) trait Since {
     fn since(&self) -> Level {
         Level::OLDEST
     }
+
+    /// The same as `==`, which an implementation may only make faster.
+    fn equals(&self, other: &Self) -> bool
+    where
+        Self: PartialEq,
+    {
+        self == other
+    }
 }
 
 impl Since for bool {}
 impl Since for u32 {}
 impl Since for u64 {}
 impl Since for Name {}
-impl Since for String {}
 impl Since for BTreeMap<String, String> {}
+
+/// Most strings and lists of these structs are empty, and `==` would still call `memcmp` with their dangling pointers. With
+/// AVX-512, that is a masked load from an unmapped page, which takes some 200 ns.
+macro_rules! compared_as_bytes {
+    ($($type:ty),+) => {$(
+        impl Since for $type {
+            fn equals(&self, other: &Self) -> bool {
+                if self.is_empty() { other.is_empty() } else { self == other }
+            }
+        }
+    )+};
+}
+
+compared_as_bytes!(String, Vec<u32>, Vec<u64>);
 
 impl<T: Since> Since for Option<T> {
     fn since(&self) -> Level {
@@ -55,8 +76,8 @@ impl<T: Since> Since for BTreeMap<Name, T> {
 /// The tags and names of a struct's fields.
 pub(crate) type Fields = &'static [(u16, &'static str)];
 
-pub(crate) fn is_set<T: Default + PartialEq>(value: &T) -> bool {
-    *value != T::default()
+pub(crate) fn is_set<T: Since + Default + PartialEq>(value: &T) -> bool {
+    !value.equals(&T::default())
 }
 
 /// Reads the tag of the next field. With `by_name`, keys are names and unknown ones are skipped.
@@ -92,14 +113,14 @@ pub(crate) fn read_field<'de, M: MapAccess<'de>, T: serde::Deserialize<'de>>(
 
 /// Declares an extensible struct. Each field is `TAG => name: Type, since LEVEL;`.
 ///
-/// The form `impl Name { TAG => name in part, since LEVEL; }` gives that format to a struct whose fields are grouped
-/// in parts.
+/// The form `impl Name { TAG => name in part, since LEVEL; }` gives that format, and `PartialEq`, to a struct whose
+/// fields are grouped in parts. It must list every field.
 macro_rules! extensible {
     ($(#[$doc:meta])* $vis:vis struct $name:ident {
         $($(#[$field_doc:meta])* $tag:literal => $field:ident: $type:ty, since $level:expr;)+
     }) => {
         $(#[$doc])*
-        #[derive(Debug, Clone, Default, PartialEq, Eq)]
+        #[derive(Debug, Clone, Default, Eq)]
         #[non_exhaustive]
         $vis struct $name {
             $($(#[$field_doc])* $vis $field: $type,)+
@@ -121,6 +142,12 @@ macro_rules! extensible {
             }
             // Counts as a use: not every struct is parsed from a request.
             const _: ext::Fields = $name::FIELDS;
+
+            impl PartialEq for $name {
+                fn eq(&self, other: &Self) -> bool {
+                    $(ext::Since::equals(&self$(.$part)?.$field, &other$(.$part)?.$field))&&+
+                }
+            }
 
             impl ext::Since for $name {
                 fn since(&self) -> Level {
@@ -209,6 +236,16 @@ mod tests {
         assert_eq!(new.since(), old.since());
         // Values that follow it in the same buffer stay readable.
         assert_eq!(codec::decode::<(New, u8)>(&codec::encode(&(old, 9_u8))).unwrap(), (new, 9));
+    }
+
+    #[test]
+    fn strings_and_lists_are_equal_exactly_if_their_contents_are() {
+        let texts = ["", "a", "b", "ab"].map(String::from);
+        for (one, other) in texts.iter().flat_map(|one| texts.iter().map(move |it| (one, it))) {
+            let numbers = |text: &String| text.bytes().map(u32::from).collect::<Vec<_>>();
+            assert_eq!(one.equals(other), one == other);
+            assert_eq!(numbers(one).equals(&numbers(other)), one == other);
+        }
     }
 
     #[test]

@@ -32,7 +32,6 @@ pub const STANDBYS_MAX: u32 = 4;
 
 impl Since for Vec<Standby> {}
 impl Since for Vec<PlacedProcess> {}
-impl Since for Vec<u32> {}
 
 extensible! {
     /// The copies of a partition. Only one with standbys, or of a resized shard set, has this record.

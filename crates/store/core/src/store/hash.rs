@@ -5,6 +5,8 @@
 //! seed, and are the same on every platform. They detect divergence, and are no defense against an
 //! adversary.
 
+use std::ptr;
+
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::{
@@ -15,6 +17,30 @@ use crate::{
     },
     store::record::{Entry, Record, Versioned, Window},
 };
+
+/// Hashes one record after another. Neighboring shards [share their records](super::equal_records), which are then encoded once.
+#[derive(Default)]
+pub(crate) struct RecordHasher<'a> {
+    partition: Option<(&'a Versioned<Record>, Vec<u8>)>,
+    status: Option<(&'a Versioned<Record>, Vec<u8>)>,
+}
+
+impl<'a> RecordHasher<'a> {
+    /// Equals [`optional`].
+    pub(crate) fn hash(&mut self, key: &Key, record: Option<&'a Versioned<Record>>) -> u64 {
+        let Some(record) = record else { return 0 };
+        let last = match record.value {
+            Record::Partition(_) => &mut self.partition,
+            Record::PartitionStatus(_) => &mut self.status,
+            _ => return self::record(key, record),
+        };
+
+        last.take_if(|(known, _)| !ptr::eq(*known, record));
+        let (_, bytes) = last.get_or_insert_with(|| (record, codec::encode(&record.value)));
+        let value = xxh3_64_with_seed(bytes, self::key(key));
+        versioned(value, [record.created.0, record.modified.0, record.version])
+    }
+}
 
 /// Folds numbers into a hash, in order.
 pub(crate) fn fold<const N: usize>(seed: u64, numbers: [u64; N]) -> u64 {

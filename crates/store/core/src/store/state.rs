@@ -390,9 +390,11 @@ impl State {
     pub(crate) fn commit(&mut self, changes: Vec<Change>, origin: Origin) -> Arc<Event> {
         let revision = self.revision.next();
         let mut event_hash = history::event_seed(revision, self.time_ms, &origin);
+        let mut previous = hash::RecordHasher::default();
+        let mut current = hash::RecordHasher::default();
         for change in &changes {
-            let before = hash::optional(&change.key, change.previous.as_deref());
-            let after = hash::optional(&change.key, change.current.as_deref());
+            let before = previous.hash(&change.key, change.previous.as_deref());
+            let after = current.hash(&change.key, change.current.as_deref());
             event_hash = hash::fold(event_hash, [before, after]);
             self.sum = self.sum.wrapping_sub(before).wrapping_add(after);
             self.write(change);

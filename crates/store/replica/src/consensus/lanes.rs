@@ -13,6 +13,8 @@
 //! No command waits for a batch to fill. Batches grow while the coordinator's threads are busy (`proposer`) or a window is full,
 //! and the journal syncs all entries that arrive during an fsync with the next one. Does no IO.
 
+use std::time::Duration;
+
 use crate::overload::{
     FairQueue, Flow,
     cost::{Class, WORK_MAX, Weight},
@@ -22,6 +24,12 @@ use crate::overload::{
 const QUEUE_COST_MAX: u64 = 64 * WORK_MAX;
 /// The cost of the bulk commands in the log. Every other write waits until those are applied, which takes a few milliseconds.
 const BULK_WINDOW: u64 = WORK_MAX / 8;
+/// A bulk entry may wait this long for a CPU without slowing its lane down. That is two or three time slices of other threads.
+const CPU_WAIT_TOLERATED: Duration = Duration::from_millis(10);
+/// The pause after a bulk entry is this multiple of its further wait.
+const PAUSE_PER_CPU_WAIT: u32 = 4;
+/// Bounds that pause, so that failovers go on however busy other programs keep the machine.
+const PAUSE_MAX: Duration = Duration::from_millis(50);
 /// Minimum capacity of the control and bulk lanes, however low `limits.proposals_max` is.
 const CONTROL_QUEUE_MIN: usize = 1_024;
 /// The maximum number of forwarded batches in flight per lane.
@@ -180,6 +188,17 @@ impl Limits {
     }
 }
 
+/// Returns how long an applied entry keeps its slot, given how long it has waited for a CPU while it was applied.
+///
+/// Each bulk entry causes more work for planners, watches and workers. If the next one followed at once on a machine that is short
+/// of CPU time, that work would pile up on the threads that serve clients, where no write can overtake it. Here, writes can.
+pub(super) fn pause_after(class: Class, cpu_wait: Duration) -> Duration {
+    if class != Class::Bulk {
+        return Duration::ZERO;
+    }
+    (cpu_wait.saturating_sub(CPU_WAIT_TOLERATED) * PAUSE_PER_CPU_WAIT).min(PAUSE_MAX)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -232,6 +251,17 @@ mod tests {
             order += &next;
         }
         assert_eq!(order, "ege", "the grants wait for one expiry, not for all");
+    }
+
+    #[test]
+    fn only_the_bulk_lane_pauses_and_only_briefly_when_the_cpus_are_busy() {
+        let pause_ms =
+            |class, wait_ms| pause_after(class, Duration::from_millis(wait_ms)).as_millis();
+        let waits_ms = [0, 10, 15, 3_600_000];
+        assert_eq!(waits_ms.map(|wait_ms| pause_ms(Class::Bulk, wait_ms)), [0, 0, 20, 50]);
+        for class in [Class::Control, Class::Light, Class::Heavy] {
+            assert_eq!(waits_ms.map(|wait_ms| pause_ms(class, wait_ms)), [0; 4]);
+        }
     }
 
     #[test]

@@ -19,7 +19,7 @@
 //! The commands of one entry share its log index. Each has a revision of its own, so that (log index,
 //! revision) orders them.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use openraft::{errors::ClientWriteError, impls::ProgressResponder, raft::ClientWriteResult};
 use parking_lot::Mutex;
@@ -32,7 +32,7 @@ use super::{
     Raft,
     contact::Contact,
     forward::Links,
-    lanes::{Lanes, Route},
+    lanes::{Lanes, Route, pause_after},
     leader_of,
     level_gate::LevelGate,
     peer_errors::not_leader,
@@ -296,9 +296,15 @@ impl Dispatcher {
         let contact = self.contact.clone();
         self.tasks.spawn(async move {
             let mut outcome = outcome;
+            let mut cpu_wait = Duration::ZERO;
             tokio::select! {
                 biased;
-                outcome = &mut outcome => deliver(outcome.ok(), answers),
+                outcome = &mut outcome => {
+                    if let Ok(Ok(response)) = &outcome {
+                        cpu_wait = response.data.cpu_wait;
+                    }
+                    deliver(outcome.ok(), answers);
+                }
                 () = contact.lost() => {
                     // Do not keep callers waiting for a quorum that may not return. The entry may
                     // still commit, so it holds its slot until it is resolved.
@@ -306,6 +312,11 @@ impl Dispatcher {
                     answers.into_iter().for_each(|answer| drop(answer.send(lost())));
                     drop(outcome.await);
                 }
+            }
+
+            let pause = pause_after(permit.class(), cpu_wait);
+            if !pause.is_zero() {
+                tokio::time::sleep(pause).await;
             }
 
             // Followers can commit without the leader's disk, whose backlog must stay bounded.

@@ -33,6 +33,9 @@ use crate::{
 /// already durable.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// How often freed memory is returned to the system.
+const PURGE_INTERVAL: Duration = Duration::from_secs(2);
+
 /// The command that brings back a member that may no longer participate, as errors spell it.
 const REJOIN: &str = "quorate member rejoin --config FILE";
 
@@ -101,6 +104,7 @@ async fn serve(args: Serve, services: Handle) -> Result<()> {
         }
     };
     let witness = services.spawn(dead_holders::end_sessions(node.coordinator().clone()));
+    services.spawn(return_freed_memory());
     let failed = tokio::select! {
         fatal = node.failed() => Some(fatal),
         never = reloader.run(&node) => match never {},
@@ -122,6 +126,14 @@ async fn serve(args: Serve, services: Handle) -> Result<()> {
                 .hint(format!("its data directory is {dir}"))
                 .into())
         }
+    }
+}
+
+/// Otherwise, what a burst has freed would stay resident for as long as the coordinator is idle afterwards.
+async fn return_freed_memory() {
+    loop {
+        tokio::time::sleep(PURGE_INTERVAL).await;
+        quorate_platform::heap::purge();
     }
 }
 

@@ -53,10 +53,8 @@ pub(super) struct Ledger {
     cooldown_ms: u64,
     /// Partitions that are being released, or whose moves are queued.
     releasing: BTreeSet<PartitionId>,
-    /// The revisions of the epochs in `granted_at`.
+    /// The other partitions that may still be in cooldown, by the revision that the view has as their `granted`.
     grants: BTreeMap<Revision, Cohort>,
-    /// The other partitions that may still be in cooldown, each with the revision of its epoch.
-    granted_at: BTreeMap<PartitionId, Revision>,
     /// The partitions of hot workers whose cooldown the last pass has cut short.
     freed: Vec<PartitionId>,
 }
@@ -106,16 +104,17 @@ impl Ledgers {
 
 impl View for Ledger {
     fn build(state: &State, selection: Selection) -> Result<Self, ClusterError> {
+        let moving = selection.started_unsettled(state).filter(|(_, it)| is_moving(it));
+        let releasing = moving.filter_map(|(key, _)| key.as_partition()).collect();
         let mut ledger = Self {
-            view: ClusterView::of_selection(state, selection.clone())?,
+            view: ClusterView::of_selection(state, selection)?,
             is_settled: false,
             cooldown_ms: state.settings().balance_cooldown_ms,
-            releasing: BTreeSet::new(),
+            releasing,
             grants: BTreeMap::new(),
-            granted_at: BTreeMap::new(),
             freed: Vec::new(),
         };
-        ledger.take_all(state, &selection);
+        ledger.count_cohorts();
         Ok(ledger)
     }
 
@@ -124,18 +123,24 @@ impl View for Ledger {
         let mut changed = changed.to_vec();
         changed.sort_unstable();
         changed.dedup();
-        if !self.view.follow_selection(state, selection.clone(), &changed) {
+        let ids: Vec<PartitionId> = changed.iter().filter_map(|key| key.as_partition()).collect();
+
+        for id in &ids {
+            if let Some(cohort) = self.granted(id).and_then(|at| self.grants.get_mut(&at)) {
+                cohort.partitions = cohort.partitions.saturating_sub(1);
+            }
+        }
+        if !self.view.follow_selection(state, selection, &changed) {
             return false;
         }
-        for id in changed.into_iter().filter_map(Key::as_partition) {
-            let partition = state.partition(&id).map(|it| &**it);
-            self.take(id, partition);
+        for id in ids {
+            self.take(state, id);
         }
 
         // A longer cooldown also applies to the partitions whose shorter one has ended.
         let cooldown_ms = state.settings().balance_cooldown_ms;
         if std::mem::replace(&mut self.cooldown_ms, cooldown_ms) < cooldown_ms {
-            self.take_all(state, &selection);
+            self.count_cohorts();
         }
         true
     }
@@ -184,13 +189,15 @@ impl Ledger {
         let cohorts =
             self.grants.iter().filter(|(at, it)| !hot.is_empty() && it.in_cooldown && is_old(**at));
         let old: BTreeSet<Revision> = cohorts.map(|(at, _)| *at).collect();
-        let resting = self.granted_at.iter().take_while(|_| !old.is_empty());
-        for (id, _) in resting.filter(|(_, at)| old.contains(at)) {
-            let owner = state.partition(id).and_then(|it| it.owner.as_ref());
-            if owner.is_some_and(|it| hot.contains(&it.worker)) {
-                self.view.rest(id, false);
-                self.freed.push(id.clone());
-            }
+        if !old.is_empty() {
+            self.view.rest_all(|partition| {
+                let is_on_hot = partition.worker.as_ref().is_some_and(|it| hot.contains(it));
+                if !is_on_hot || !old.contains(&partition.granted) {
+                    return None;
+                }
+                self.freed.push(partition.id.clone());
+                Some(false)
+            });
         }
         loads
             .into_iter()
@@ -204,7 +211,7 @@ impl Ledger {
     pub(super) fn rest(&mut self, state: &State, timeline: &Timeline, now_ms: u64) -> u64 {
         let cooldown_ms = state.settings().balance_cooldown_ms;
         let mut cooling_down = 0;
-        // The cohorts that are dropped, or whose cooldown begins or ends.
+        // The cohorts whose cooldown begins or ends.
         let mut changed = BTreeMap::new();
         self.grants.retain(|revision, cohort| {
             // A grant timestamped far in the future counts as old: the clock was wrong then.
@@ -213,50 +220,51 @@ impl Ledger {
             cooling_down += if in_cooldown { cohort.partitions } else { 0 };
             // Keep a cohort with a future timestamp: its cooldown applies when that time comes.
             let may_rest = now_ms < granted_ms.saturating_add(cooldown_ms);
-            if std::mem::replace(&mut cohort.in_cooldown, in_cooldown) != in_cooldown || !may_rest {
-                changed.insert(*revision, (in_cooldown, may_rest));
+            if std::mem::replace(&mut cohort.in_cooldown, in_cooldown) != in_cooldown {
+                changed.insert(*revision, in_cooldown);
             }
             may_rest
         });
 
         if !changed.is_empty() {
-            self.granted_at.retain(|id, revision| {
-                let Some(&(in_cooldown, may_rest)) = changed.get(revision) else { return true };
-                self.view.rest(id, in_cooldown);
-                may_rest
-            });
+            self.view.rest_all(|partition| changed.get(&partition.granted).copied());
         }
         cooling_down
     }
 
-    fn take_all(&mut self, state: &State, selection: &Selection) {
-        for network in selection.networks(state) {
-            for (id, partition) in state.all_in::<Partition>(&network) {
-                self.take(id, Some(partition));
-            }
+    fn count_cohorts(&mut self) {
+        self.grants.values_mut().for_each(|cohort| cohort.partitions = 0);
+        for run in self.view.partitions().chunk_by(|a, b| a.granted == b.granted) {
+            self.grants.entry(run[0].granted).or_default().partitions += run.len() as u64;
         }
+        self.grants.remove(&Revision(0));
+    }
+
+    /// Returns the cohort of a partition, as the view knows it.
+    fn granted(&self, id: &PartitionId) -> Option<Revision> {
+        let partition = &self.view.partitions()[self.view.partition(id)? as usize];
+        Some(partition.granted).filter(|at| *at != Revision(0))
     }
 
     /// Indexes a partition that the view has just read from the state.
-    fn take(&mut self, id: PartitionId, partition: Option<&Partition>) {
+    fn take(&mut self, state: &State, id: PartitionId) {
         self.releasing.remove(&id);
-        if let Some(cohort) = self.granted_at.remove(&id).and_then(|at| self.grants.get_mut(&at)) {
-            cohort.partitions -= 1;
-        }
-        let Some(partition) = partition else { return };
-        let is_warming_up =
-            partition.state == PartitionState::Assigned && partition.target.is_some();
-        if partition.state == PartitionState::Releasing || is_warming_up {
-            self.releasing.insert(id);
-        } else if let Some(epoch) = partition.epoch {
-            let cohort = self.grants.entry(epoch.revision).or_default();
+        if let Some(at) = self.granted(&id) {
+            let cohort = self.grants.entry(at).or_default();
             if cohort.in_cooldown {
                 self.view.rest(&id, true);
             }
             cohort.partitions += 1;
-            self.granted_at.insert(id, epoch.revision);
+        } else if state.partition(&id).is_some_and(|partition| is_moving(partition)) {
+            self.releasing.insert(id);
         }
     }
+}
+
+/// Returns whether a partition is being released, or its move is queued.
+fn is_moving(partition: &Partition) -> bool {
+    partition.state == PartitionState::Releasing
+        || partition.state == PartitionState::Assigned && partition.target.is_some()
 }
 
 #[cfg(test)]

@@ -9,10 +9,13 @@
 //! It can be rebuilt from the state, except for one hint: the worker that was asked to release a partition, which the next grant
 //! should avoid.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    iter,
+};
 
 use quorate_core::{
-    Grant, Key, KeyRange, Kind, Name, Owner, Partition, PartitionId, PartitionState, Record,
+    Grant, Key, Kind, Name, Owner, Partition, PartitionId, PartitionState, Record,
     RecordValue as _, Replicas, Revision, SessionId, Set, State, Worker, WorkerState,
     internal::{needs::Clearance, network_of_key, policy, shard_set::is_filling, unsettled},
 };
@@ -75,8 +78,13 @@ impl Ledger {
         for (name, _) in state.live_workers().filter(|(_, it)| it.state == WorkerState::Active) {
             ledger.active.insert(name);
         }
-        for (_, record) in state.range(&KeyRange::all(Kind::Partition)) {
-            ledger.count(None, Partition::of(&record.value));
+        // A new leader grants nothing before this scan has ended. Neighboring shards mostly have the same owner.
+        let partitions = state.records_of(Kind::Partition);
+        let mut owners =
+            partitions.filter_map(|(_, it)| owner(Partition::of(&it.value))).peekable();
+        while let Some(worker) = owners.next() {
+            let owned = ledger.owned.entry(worker.clone()).or_default();
+            *owned += 1 + iter::from_fn(|| owners.next_if_eq(&worker)).count() as u64;
         }
 
         let unsettled = unsettled::<Partition>(state).filter_map(|(key, ..)| key.as_partition());

@@ -764,7 +764,7 @@ pub(crate) fn relinquish(draft: &mut Draft<'_>, key: &Key, ending: Ending) {
     if let Some(id) = key.as_partition() {
         holding::end(draft, &id, &partition);
         status::remove(draft, &id);
-        if draft.policy(&id).must_release {
+        if draft.facts(&id).is_some_and(|facts| facts.must_release) {
             draft.remember(&id, PartitionFacts::end_removal);
             if partition.state != PartitionState::Deleted {
                 return start_afresh(draft, &id, &partition, ending);

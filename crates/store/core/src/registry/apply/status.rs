@@ -400,7 +400,7 @@ pub(crate) fn remove(draft: &mut Draft<'_>, id: &PartitionId) {
 /// Clears the error of a served partition once the policies have forgotten it.
 pub(crate) fn forget_error(draft: &mut Draft<'_>, id: &PartitionId) {
     let Some(status) = status(draft, id) else { return };
-    if status.state != OwnerState::Serving {
+    if status.state != OwnerState::Serving || status.error.is_empty() && status.failures == 0 {
         return;
     }
 

@@ -27,7 +27,6 @@ pub enum Standing {
 }
 
 impl Since for Standing {}
-impl Since for Vec<u64> {}
 impl Since for Vec<SessionId> {}
 
 extensible! {

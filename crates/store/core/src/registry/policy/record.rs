@@ -17,7 +17,7 @@ use crate::{
     base::{
         extensible::extensible,
         id::SessionId,
-        key::{ConnectionId, Key, Kind, PartitionId},
+        key::{ConnectionId, Key, Kind, PartitionId, concat},
         level::{
             WITH_BREAKERS, WITH_GATE, WITH_HEARTBEATS, WITH_KEPT_LINEAGE, WITH_LINKS, WITH_NEEDS,
             WITH_POLICIES, WITH_PROTECTED_SESSIONS, WITH_REPLICAS, WITH_REPORTS, WITH_ROOM,
@@ -56,7 +56,7 @@ pub enum PolicyId {
 }
 
 /// What the policies remember of one subject, which uses one of these parts. A default record is not stored.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, Eq)]
 #[non_exhaustive]
 pub struct PolicyRecord {
     /// Of a partition.
@@ -154,7 +154,7 @@ extensible! {
 
 /// Something that has a policy record.
 pub(crate) trait Subject {
-    type Facts: Clone + Default;
+    type Facts: Clone + Default + PartialEq;
 
     fn id(&self) -> PolicyId;
     fn facts(record: &PolicyRecord) -> &Self::Facts;
@@ -298,13 +298,13 @@ impl RecordId for PolicyId {
     fn to_key(&self) -> Bytes {
         match self {
             Self::Partition(id) => id.key_after("partition:"),
-            Self::Cordon(name) => format!("cordon:{name}").into(),
+            Self::Cordon(name) => concat(&[b"cordon:", name.as_bytes()]),
             Self::Connection(id) => format!("connection:{id}").into(),
-            Self::DeletedSet(name) => format!("deleted-set:{name}").into(),
-            Self::Network(name) => format!("network:{name}").into(),
+            Self::DeletedSet(name) => concat(&[b"deleted-set:", name.as_bytes()]),
+            Self::Network(name) => concat(&[b"network:", name.as_bytes()]),
             Self::Upgraded => "upgraded:".into(),
-            Self::Worker(name) => format!("worker:{name}").into(),
-            Self::Session(id) => [&b"session:"[..], &id.to_key()].concat().into(),
+            Self::Worker(name) => concat(&[b"worker:", name.as_bytes()]),
+            Self::Session(id) => concat(&[b"session:", &id.to_key()]),
         }
     }
 }

@@ -3,7 +3,13 @@
 //! Invariants: the underlying state does not change; there is at most one change per key, which
 //! holds the record as it was before the command; reads see earlier writes of the same command.
 
-use std::{cmp::Ordering, collections::BTreeMap, iter, sync::Arc};
+use std::{
+    borrow::Cow,
+    cmp::Ordering,
+    collections::{BTreeMap, btree_map::Entry},
+    iter,
+    sync::Arc,
+};
 
 use super::positions::Positions;
 use crate::{
@@ -170,7 +176,7 @@ impl<'a> Draft<'a> {
         change: impl FnOnce(&mut S::Facts),
     ) -> bool {
         self.state.level() >= level
-            && self.change_policy(subject.id(), |record| change(S::facts_mut(record)))
+            && self.change_part(subject.id(), S::facts, S::facts_mut, change)
     }
 
     /// Changes a whole policy record. Returns whether it differs afterwards.
@@ -179,30 +185,53 @@ impl<'a> Draft<'a> {
         id: PolicyId,
         change: impl FnOnce(&mut PolicyRecord),
     ) -> bool {
-        let before = self.policy_record(&id);
-        let mut after = before.cloned().unwrap_or_default();
+        self.change_part(id, |record| record, |record| record, change)
+    }
+
+    /// Copies and compares only the part that `change` sees, and the rest of the record at most once in a command.
+    fn change_part<T: Clone + Default + PartialEq>(
+        &mut self,
+        id: PolicyId,
+        part: fn(&PolicyRecord) -> &T,
+        part_mut: fn(&mut PolicyRecord) -> &mut T,
+        change: impl FnOnce(&mut T),
+    ) -> bool {
+        let entry = self.policies.entry(id);
+        let (stored, known) = match &entry {
+            Entry::Occupied(changed) => (None, Some(changed.get())),
+            Entry::Vacant(unchanged) => {
+                let stored = self.state.policy_record(unchanged.key());
+                (stored, stored)
+            }
+        };
+
+        let before = known.map_or_else(Cow::default, |record| Cow::Borrowed(part(record)));
+        let mut after = T::clone(&before);
         change(&mut after);
-        let differs = after != *before.unwrap_or(&PolicyRecord::default());
+        let differs = after != *before;
+        drop(before);
         if differs {
-            self.policies.insert(id, after);
+            *part_mut(entry.or_insert_with(|| stored.cloned().unwrap_or_default())) = after;
         }
         differs
     }
 
     /// Deletes the policy record of a subject.
     pub(crate) fn forget(&mut self, subject: &impl Subject) {
-        if self.policy_record(&subject.id()).is_some() {
+        if self.facts(subject).is_some() {
             self.remember(subject, |facts| *facts = Default::default());
         }
     }
 
     /// Returns what is remembered of a subject, including uncommitted changes.
     pub(crate) fn policy<S: Subject>(&self, subject: &S) -> S::Facts {
-        self.policy_record(&subject.id()).map(S::facts).cloned().unwrap_or_default()
+        self.facts(subject).cloned().unwrap_or_default()
     }
 
-    fn policy_record(&self, id: &PolicyId) -> Option<&PolicyRecord> {
-        self.policies.get(id).or_else(|| self.state.policy_record(id))
+    /// Like [`Draft::policy`], without a copy. `None` if the subject has no record.
+    pub(crate) fn facts<S: Subject>(&self, subject: &S) -> Option<&S::Facts> {
+        let id = subject.id();
+        self.policies.get(&id).or_else(|| self.state.policy_record(&id)).map(S::facts)
     }
 
     /// Returns a network's ownership options as they were before the command.

@@ -481,6 +481,10 @@ impl<'a> Reader<'a> {
         };
         Some(PartitionSpec {
             version,
+            granted: partition
+                .epoch
+                .filter(|_| !moving)
+                .map_or(Revision(0), |epoch| epoch.revision),
             demand: partition.demand.clone(),
             observed_ppm: observed(self.state, &id),
             worker,

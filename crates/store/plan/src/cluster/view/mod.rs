@@ -75,6 +75,8 @@ pub struct PartitionSpec {
     pub id: PartitionId,
     /// The revision that last modified the partition's record.
     pub version: Revision,
+    /// The revision at which its epoch began, and its cooldown with it. Zero if it is moving, or has never had an owner.
+    pub granted: Revision,
     /// The declared resource needs, which are reserved on its worker.
     pub demand: Resources,
     /// The observed usage, in parts per million of `demand`, or of the unit of its set. `None` if not observed yet, which
@@ -107,6 +109,7 @@ impl PartitionSpec {
         Self {
             id,
             version,
+            granted: Revision(0),
             demand,
             observed_ppm: None,
             worker: None,
@@ -394,6 +397,13 @@ impl ClusterView {
     pub fn rest(&mut self, id: &PartitionId, rests: bool) {
         if let Some(partition) = self.partition(id) {
             self.partitions[partition as usize].rests = rests;
+        }
+    }
+
+    /// Like [`ClusterView::rest`], for each partition about which `rests` decides.
+    pub fn rest_all(&mut self, mut rests: impl FnMut(&PartitionSpec) -> Option<bool>) {
+        for partition in &mut self.partitions {
+            partition.rests = rests(partition).unwrap_or(partition.rests);
         }
     }
 

@@ -31,8 +31,10 @@ pub(crate) struct Observer {
     runtime: Runtime,
     pub(crate) store: Store,
     puts: Option<Receiver<Put>>,
-    /// The puts that have ended since [`Observer::begin`], and were taken from the channel.
+    /// The puts that have ended, and were taken from the channel.
     ended: Vec<Put>,
+    /// How many of them had ended at the last [`Observer::begin`].
+    earlier: usize,
 }
 
 #[derive(Clone)]
@@ -57,14 +59,14 @@ impl Observer {
             }
         };
         drop(entered);
-        Ok(Self { runtime, store, puts: None, ended: Vec::new() })
+        Ok(Self { runtime, store, puts: None, ended: Vec::new(), earlier: 0 })
     }
 
-    /// Forgets the puts so far. The first call starts them.
+    /// Begins a measurement. The first call starts the puts.
     pub(crate) async fn begin(&mut self) -> Result<()> {
         if let Some(puts) = &self.puts {
-            puts.try_iter().for_each(drop);
-            self.ended.clear();
+            self.ended.extend(puts.try_iter());
+            self.earlier = self.ended.len();
             return Ok(());
         }
 
@@ -76,19 +78,15 @@ impl Observer {
         Ok(())
     }
 
-    /// Summarizes the puts that have ended since [`Observer::begin`].
+    /// Summarizes the puts that have ended since the last [`Observer::begin`], and gives the p99 of all puts too.
     pub(crate) fn summary(&mut self) -> Value {
-        let puts = &mut self.ended;
-        puts.extend(self.puts.iter().flat_map(Receiver::try_iter));
-        puts.sort_by_key(|put| put.latency);
-        let percentile_ms = |percent: usize| {
-            let rank = (puts.len() * percent).div_ceil(100).saturating_sub(1);
-            puts.get(rank).map_or(0.0, |put| put.latency.as_secs_f64() * 1e3)
-        };
+        self.ended.extend(self.puts.iter().flat_map(Receiver::try_iter));
+        let puts = &self.ended[self.earlier..];
         json!({
             "puts_failed": puts.iter().filter(|put| put.has_failed).count(),
-            "put_ms_p99": percentile_ms(99),
-            "put_ms_max": percentile_ms(100),
+            "put_ms_p99": percentile_ms(puts, 99),
+            "put_ms_max": percentile_ms(puts, 100),
+            "all_puts_ms_p99": percentile_ms(&self.ended, 99),
         })
     }
 
@@ -141,6 +139,13 @@ impl Store {
             Self::Etcd(etcd) => etcd.put("quiet", "value", 0).await,
         }
     }
+}
+
+fn percentile_ms(puts: &[Put], percent: usize) -> f64 {
+    let mut latencies: Vec<Duration> = puts.iter().map(|put| put.latency).collect();
+    latencies.sort_unstable();
+    let rank = (latencies.len() * percent).div_ceil(100).saturating_sub(1);
+    latencies.get(rank).map_or(0.0, |latency| latency.as_secs_f64() * 1e3)
 }
 
 async fn keep_putting(store: Store, puts: Sender<Put>) {
