@@ -149,8 +149,8 @@ Examples:
 
 const MATRIX_EXAMPLES: &str = "\
 Each row is a sending worker, and each column is a receiving worker. The matrix shows at most 16
-workers, and prefers those whose links have the most problems. A dot means that no connection runs
-between the two workers. JSON output has one line for every link, with both ends.
+workers, and prefers those whose links have the most problems. A dot means that the two workers
+have no link. JSON output has one line for every link, with both ends.
 
 Examples:
   quorate connection matrix

@@ -123,7 +123,8 @@ pub(crate) struct PoolRun {
     pub(crate) ttl: Duration,
     /// Maximum time to wait for the allocation and for the cluster to be reachable. With 0, the
     /// allocation is granted only if the resources are free now. If the request is within its
-    /// tenant's guarantee, the pool starts to preempt other jobs even with 0 [default: no limit]
+    /// tenant's guarantee, the pool starts to preempt other jobs even with 0. Without this option,
+    /// the command fails if the cluster is down when it starts, and otherwise waits without a limit
     #[arg(long, value_name = "DURATION", value_parser = values::wait)]
     pub(crate) wait: Option<Duration>,
     /// If the command ends normally, do not stop the background processes (daemons) that it has

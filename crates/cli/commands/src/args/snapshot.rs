@@ -105,9 +105,9 @@ Writes the backup's data into a data directory. If the directory already holds a
 the old data moves to the subdirectory removed-N, and other files stay. Run the command as the user
 that the coordinator runs as, then start the coordinator as usual.
 
-Stop all coordinators of the former cluster first. The command refuses to run if they have a quorum
-or newer data. A restored coordinator stops if it starts and finds that they have a quorum. If only
-one coordinator of a cluster has lost its disk, you need no backup, because that coordinator can
+Stop all coordinators of the former cluster first. The command refuses to run if any that still run
+have a quorum or newer data. A restored coordinator stops if it starts and finds that they have a
+quorum. If only one coordinator of a cluster has lost its disk, you need no backup, because it can
 rejoin the cluster.
 
 With seeds, restore one coordinator only, and start it. For each of the others, run
