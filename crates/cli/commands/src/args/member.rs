@@ -182,7 +182,7 @@ const REJOIN_EXAMPLES: &str = "\
 Run this command on the machine whose data was lost, while that machine's coordinator is stopped.
 The command removes the lost coordinator from the cluster, moves the old data to the subdirectory
 removed-N (nothing is deleted), and adds a new coordinator at the same addresses. The configuration
-file stays as it is: the new id is written to the data directory. After `quorate recover`, the id
+file stays as it is: the new id is written to the data directory. After a recovery, the id
 stays the same.
 
 Start the coordinator when the command tells you to. The command waits until the coordinator has
