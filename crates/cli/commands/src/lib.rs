@@ -79,9 +79,10 @@ fn runtime(is_coordinator: bool) -> io::Result<Runtime> {
     let mut builder = Builder::new_multi_thread();
     if is_coordinator {
         builder.thread_keep_alive(THREAD_KEEP_ALIVE);
-    }
-    if is_coordinator && env::var_os("TOKIO_WORKER_THREADS").is_none() {
-        builder.worker_threads(thread::available_parallelism().map_or(2, usize::from).max(2) - 1);
+        if env::var_os("TOKIO_WORKER_THREADS").is_none() {
+            let cores = thread::available_parallelism().map_or(2, usize::from);
+            builder.worker_threads(cores.max(2) - 1);
+        }
     }
     #[cfg(tokio_unstable)]
     builder.disable_lifo_slot();

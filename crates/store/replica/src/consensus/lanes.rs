@@ -8,7 +8,8 @@
 //! ```
 //!
 //! A window bounds the cost in flight, so the log never holds a long backlog: commands wait here, where
-//! another class or flow can overtake them. A full window holds up no other lane, and no lane starves.
+//! another class or flow can overtake them. A full window holds up no other lane, and no lane starves. While the leader is short of CPU
+//! time, a bulk entry stays in its window for a moment after it was applied ([`pause_after`]).
 //!
 //! No command waits for a batch to fill. Batches grow while the coordinator's threads are busy (`proposer`) or a window is full,
 //! and the journal syncs all entries that arrive during an fsync with the next one. Does no IO.

@@ -129,7 +129,8 @@ async fn serve(args: Serve, services: Handle) -> Result<()> {
     }
 }
 
-/// Otherwise, what a burst has freed would stay resident for as long as the coordinator is idle afterwards.
+/// Returns freed memory to the system periodically. The allocator does so only while it is in use, so an idle coordinator would
+/// keep what its last burst of work has freed.
 async fn return_freed_memory() {
     loop {
         tokio::time::sleep(PURGE_INTERVAL).await;
