@@ -121,14 +121,19 @@ pub fn register_member(
     let identity = Some(identity.to_owned());
     let options =
         WorkerOptions { identity, capacity, is_resizable: true, ..WorkerOptions::default() };
-    register_member_with(state, set, &options)
+    register_member_with(state, set, "127.0.0.1:1", &options)
 }
 
-/// Like [`register_member`], with all options.
-pub fn register_member_with(state: &mut State, set: &str, options: &WorkerOptions) -> Owner {
+/// Like [`register_member`], with an address and all options.
+pub fn register_member_with(
+    state: &mut State,
+    set: &str,
+    address: &str,
+    options: &WorkerOptions,
+) -> Owner {
     let set = ShardSet::find(state, &name(set)).expect("the set exists");
     let session = open_session(state, options.identity.as_deref().unwrap_or_default());
-    let command = set.registration("127.0.0.1:1", options, session).expect("the options are valid");
+    let command = set.registration(address, options, session).expect("the options are valid");
     let owner = Owner { worker: command.name.clone(), session };
     accept(state, &command.with_units(options.units.clone()));
     owner
@@ -243,7 +248,7 @@ fn add_set(state: &mut State) {
 
     let units = [(name("gpu"), vec!["0".to_owned()])].into();
     let options = WorkerOptions { identity: Some("w".into()), units, ..WorkerOptions::default() };
-    let owner = register_member_with(state, "s", &options);
+    let owner = register_member_with(state, "s", "127.0.0.1:1", &options);
     let grants = vec![Grant { partition: partition("s/x"), owner }];
     accept(state, &Command::AssignPartitions { grants });
 }

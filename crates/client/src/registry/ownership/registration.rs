@@ -106,7 +106,7 @@ impl Registration {
                     return Err(error);
                 } else if is_taken && Instant::now() < give_up {
                     if !std::mem::replace(&mut logged, true) {
-                        log::info!(%worker, "waiting for the lost session to expire");
+                        log::info!(%worker, %error, "the name or a unit is taken; waiting for its session to expire");
                     }
                     sleep(RETRY_AFTER).await;
                 } else if is_in_doubt(&error) {

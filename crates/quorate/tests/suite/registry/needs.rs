@@ -75,6 +75,19 @@ async fn a_shard_keeps_its_pools_unit_through_a_failover_and_gets_a_unit_of_its_
 }
 
 #[tokio::test(crate = "simulated")]
+async fn a_second_copy_on_a_machine_serves_only_with_a_gpu_of_its_own() {
+    let cluster = SimCluster::serving(1).await;
+    let set =
+        |gpu: &'static str| connect(&cluster).shards("s", 2).needs("gpu", 1).units("gpu", [gpu]);
+    let first = set("0").serve_at("10.0.0.7:1").await.unwrap();
+    assert_eq!(owned(&first, 1).await[0].units("gpu"), ["0"]);
+
+    assert!(set("0").serve_at("10.0.0.7:2").await.is_err());
+    let second = set("1").serve_at("10.0.0.7:3").await.unwrap();
+    assert_eq!(owned(&second, 1).await[0].units("gpu"), ["1"]);
+}
+
+#[tokio::test(crate = "simulated")]
 async fn a_named_shard_waits_for_a_worker_with_its_resource_and_label_and_follows_a_change_of_needs()
  {
     let cluster = SimCluster::serving(1).await;

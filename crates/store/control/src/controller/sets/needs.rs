@@ -86,7 +86,7 @@ impl Cluster {
             units: [(name("gpu"), (0..gpus).map(|gpu| gpu.to_string()).collect())].into(),
             ..WorkerOptions::default()
         };
-        let registration = set.registration("127.0.0.1:1", &options, session).unwrap();
+        let registration = set.registration(&format!("{identity}:1"), &options, session).unwrap();
         let worker = registration.name.clone();
         accept(&mut self.state, &registration.with_units(options.units));
         self.policy(PolicyCommand::Declare(session, Abilities::new(false, true)));

@@ -3,7 +3,7 @@
 //! Invariants: a worker that is not down has a live session; while that session lives, no other
 //! session can register the worker's name.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
 use super::{
     blame, ownership,
@@ -167,17 +167,17 @@ fn check_units_of_host(
     command: &RegisterWorker,
     units: &Units,
 ) -> Result<(), Rejection> {
-    let Some(host) = command.labels.get(HOST_LABEL).filter(|_| !units.is_empty()) else {
+    if units.is_empty() {
         return Ok(());
-    };
-    let account = |session| Some(state.session(session)?.attribution()?.account);
-    let neighbors = state.live_workers().filter(|(name, worker)| {
-        *name != command.name
-            && worker.labels.get(HOST_LABEL) == Some(host)
-            && worker.session.is_some_and(|session| account(session) == account(command.session))
-    });
+    }
 
-    for (other, _) in neighbors {
+    let account = |session| Some(state.session(session)?.attribution()?.account);
+    for (other, worker) in state.live_workers() {
+        let Some(host) = shared_host(command, worker) else { continue };
+        if other == command.name || worker.session.map(account) != Some(account(command.session)) {
+            continue;
+        }
+
         for (resource, names) in units {
             let declared = units_of_worker(state, &other).and_then(|units| units.get(resource));
             let is_taken = |unit: &&String| {
@@ -188,7 +188,7 @@ fn check_units_of_host(
             let Some(unit) = names.iter().find(is_taken) else { continue };
             let message = format!(
                 "{resource} {unit} of host {host} belongs to worker {other}, whose session is alive; give each worker of a \
-                 machine its own units"
+                 machine its own units, or, if these are different devices, give the workers different `{HOST_LABEL}` labels"
             );
             // As with a name, the other may be an earlier run, and workers wait for its session to expire.
             let rejection = Rejection::new(Reason::AlreadyExists, message);
@@ -196,6 +196,38 @@ fn check_units_of_host(
         }
     }
     Ok(())
+}
+
+/// Returns the machine that both workers run on, if any. Their labels decide if both have one, and otherwise their addresses.
+fn shared_host<'a>(command: &'a RegisterWorker, other: &Worker) -> Option<&'a str> {
+    if let Some(label) = command.labels.get(HOST_LABEL)
+        && let Some(other_label) = other.labels.get(HOST_LABEL)
+    {
+        return (label == other_label).then_some(label.as_str());
+    }
+
+    let host = host_of(&command.address);
+    if host != host_of(&other.address) {
+        return None;
+    }
+    // Workers on any machine can have an address such as `:80` or `0.0.0.0:80`.
+    let is_wildcard = host.is_empty() || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified());
+    (!is_wildcard).then_some(host)
+}
+
+/// Returns the host of an address such as `m7:80`, `[::1]:80` or `https://m7/path`. Any other text is a host as a whole.
+fn host_of(address: &str) -> &str {
+    let authority = match address.split_once("://") {
+        Some((_, rest)) => rest.split_once('/').map_or(rest, |(authority, _)| authority),
+        None => address,
+    };
+    if let Some(bracketed) = authority.strip_prefix('[') {
+        return bracketed.split_once(']').map_or(authority, |(host, _)| host);
+    }
+    match authority.split_once(':') {
+        Some((host, port)) if port.parse::<u16>().is_ok() => host,
+        _ => authority,
+    }
 }
 
 fn validate(command: &RegisterWorker, level: Level) -> Result<(), Rejection> {

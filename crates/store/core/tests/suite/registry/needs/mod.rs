@@ -54,6 +54,11 @@ fn with_gpus(identity: &str, gpus: &[&str]) -> WorkerOptions {
     }
 }
 
+/// Returns an address on a machine that no other worker has.
+fn own_address(options: &WorkerOptions) -> String {
+    format!("{}:1", options.identity.as_deref().unwrap())
+}
+
 fn admit(text: &str) -> Command {
     Command::Policy(PolicyCommand::Admit(vec![(id(text), None)]))
 }
@@ -82,15 +87,20 @@ impl World {
 
     /// Registers a worker that reports when it serves, so that its planned releases pass the gate.
     fn worker(&mut self, identity: &str, gpus: &[&str]) -> Owner {
-        let owner = register_member_with(&mut self.state, "s", &with_gpus(identity, gpus));
+        let options = with_gpus(identity, gpus);
+        let owner = register_member_with(&mut self.state, "s", &own_address(&options), &options);
         let abilities = Abilities::new(true, false);
         self.run(&Command::Policy(PolicyCommand::Declare(owner.session, abilities)));
         owner
     }
 
     fn registration_again(&self, owner: &Owner, options: &WorkerOptions) -> Command {
+        self.registration_at(&own_address(options), owner, options)
+    }
+
+    fn registration_at(&self, address: &str, owner: &Owner, options: &WorkerOptions) -> Command {
         let set = ShardSet::find(&self.state, &set()).unwrap();
-        let registration = set.registration("127.0.0.1:1", options, owner.session).unwrap();
+        let registration = set.registration(address, options, owner.session).unwrap();
         registration.with_units(options.units.clone())
     }
 
@@ -206,7 +216,7 @@ fn a_worker_can_offer_cpu_besides_a_capacity_in_shards() {
     let mut world = World::new(13, Some(1));
     let resources = resources([("cpu_millis", 4_000)]);
     let options = WorkerOptions { resources, capacity: Some(3), ..with_gpus("a", &[]) };
-    let a = register_member_with(&mut world.state, "s", &options);
+    let a = register_member_with(&mut world.state, "s", &own_address(&options), &options);
 
     let capacity = &world.state.worker(&a.worker).unwrap().capacity;
     assert_eq!(*capacity, self::resources([("cpu_millis", 4_000), ("shards", 3)]));
@@ -382,6 +392,47 @@ fn a_unit_of_a_host_belongs_to_one_worker_until_that_has_let_go() {
     assert_eq!(world.refusal(&overlapping), Reason::AlreadyExists, "a shard still holds it");
     world.run(&Command::CloseSession { id: a.session });
     world.run(&overlapping);
+}
+
+#[test]
+fn a_unit_is_refused_to_a_second_worker_whose_address_has_the_same_host() {
+    for (first, second, is_refused) in [
+        ("10.0.0.7:1", "10.0.0.7:2", true),
+        ("[fd00::7]:1", "[fd00::7]:2", true),
+        ("https://m7:1", "m7:2", true),
+        ("http://m7/a", "http://m7/b", true),
+        ("10.0.0.7:1", "10.0.0.8:1", false),
+        ("[fd00::7]:1", "[fd00::8]:1", false),
+        ("fd00::7", "fd00::8", false),
+        ("http://m7", "http://m8", false),
+        ("0.0.0.0:1", "0.0.0.0:2", false),
+        ("[::]:1", "[::]:2", false),
+        (":1", ":2", false),
+    ] {
+        let mut world = World::new(13, Some(1));
+        let [a, b] = ["a", "b"].map(|worker| world.worker(worker, &[]));
+        world.run(&world.registration_at(first, &a, &with_gpus("a", &["0"])));
+        world.run(&world.registration_at(second, &b, &with_gpus("b", &["1"])));
+
+        let overlapping = world.registration_at(second, &b, &with_gpus("b", &["0", "1"]));
+        let refusal = world.attempt(&overlapping).err().map(|rejection| rejection.reason);
+        assert_eq!(refusal, is_refused.then_some(Reason::AlreadyExists), "{first} and {second}");
+    }
+}
+
+#[test]
+fn workers_at_one_host_may_declare_the_same_unit_only_if_both_have_different_host_labels() {
+    let mut world = World::new(13, Some(1));
+    let [a, b] = ["a", "b"].map(|worker| world.worker(worker, &[]));
+    let on = |host: &str, identity| WorkerOptions {
+        labels: [("host".to_owned(), host.to_owned())].into(),
+        ..with_gpus(identity, &["0"])
+    };
+    world.run(&world.registration_at("10.0.0.7:1", &a, &on("m7", "a")));
+
+    let unlabelled = world.registration_at("10.0.0.7:2", &b, &with_gpus("b", &["0"]));
+    assert_eq!(world.refusal(&unlabelled), Reason::AlreadyExists);
+    world.run(&world.registration_at("10.0.0.7:2", &b, &on("m8", "b")));
 }
 
 #[test]

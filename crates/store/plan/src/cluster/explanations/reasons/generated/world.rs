@@ -468,7 +468,7 @@ impl World {
             self.session(worker).unwrap_or_else(|| open_session(&mut self.state, identity));
         self.policy(PolicyCommand::Declare(session, Abilities::new(true, false)));
         let set = ShardSet::find(&self.state, &name(set)).unwrap();
-        let registration = set.registration("127.0.0.1:1", &options, session).unwrap();
+        let registration = set.registration(&format!("{worker}:1"), &options, session).unwrap();
         accept(&mut self.state, &registration.with_units(options.units));
     }
 
