@@ -17,6 +17,7 @@ pub(super) fn value(id: &LinkId, link: &Link) -> Value {
         "breaks": link.breaks,
         "down_ms": link.down_ms,
         "dead_ms": link.dead_ms,
+        "abandonments": link.abandonments,
         "from": end(&id.from, &link.from),
         "to": end(&id.to, &link.to),
     })

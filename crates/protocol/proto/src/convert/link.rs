@@ -32,6 +32,7 @@ pub(super) fn message(id: &LinkId, link: &Link) -> v1::Link {
         down_ms: link.down_ms,
         dead_ms: link.dead_ms,
         carries_sets: link.carries_sets,
+        abandonments: link.abandonments,
     }
 }
 
@@ -56,6 +57,7 @@ pub(super) fn read(key: &Key, message: v1::Link) -> Result<Link, ConvertError> {
     (link.since_ms, link.connections) = (message.since_ms, message.connections);
     (link.breaks, link.down_ms, link.dead_ms) = (message.breaks, message.down_ms, message.dead_ms);
     link.carries_sets = message.carries_sets;
+    link.abandonments = message.abandonments;
     Ok(link)
 }
 

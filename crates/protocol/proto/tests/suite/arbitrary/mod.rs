@@ -350,9 +350,10 @@ fn link_record() -> impl Strategy<Value = (Key, Record)> {
         })
     };
     let numbers = any::<(u32, u64, u32, u64, Option<u64>)>();
-    (name(), name(), (end(), end()), revision(), numbers).prop_map(
-        |(from, to, ends, revision, numbers)| {
+    (name(), name(), (end(), end()), revision(), numbers, any::<u32>()).prop_map(
+        |(from, to, ends, revision, numbers, abandonments)| {
             let mut link = Link::default();
+            link.abandonments = abandonments;
             ((link.from, link.to), link.epoch.revision) = (ends, revision);
             (link.connections, link.since_ms, link.breaks, link.down_ms, link.dead_ms) = numbers;
             (Key::of::<Link>(&LinkId::new(from, to)), Record::Link(Arc::new(link)))

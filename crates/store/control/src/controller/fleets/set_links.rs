@@ -116,8 +116,30 @@ fn only_the_smaller_end_of_a_dead_link_is_emptied_and_it_is_tried_again_after_an
         tiers.world.now_ms += 3_600_000;
         tiers.run(60_000);
         assert_ne!(tiers.world.owned_by(emptied), []);
+        tiers.world.now_ms += 600_000;
+        tiers.run(10_000);
         assert_eq!(troubled(&tiers.world.state).count(), 0);
     }
+}
+
+#[test]
+fn a_link_that_is_still_dead_at_its_retry_gets_no_shards_for_two_hours() {
+    let mut tiers = Tiers::new(&LARGE, &SMALL, ["a", "b"]);
+    tiers.cut.insert((name("a.0"), name("b.1")));
+    tiers.run(115_000);
+    tiers.world.now_ms += 3_600_000;
+    assert_ne!(tiers.run(200_000), 0, "the first retry");
+
+    tiers.world.now_ms += 3_600_000;
+    for _ in 0..60 {
+        tiers.run(1_000);
+        assert_eq!(tiers.world.owned_by("b.1"), []);
+    }
+
+    tiers.cut.clear();
+    tiers.world.now_ms += 3_600_000;
+    tiers.run(60_000);
+    assert_ne!(tiers.world.owned_by("b.1"), []);
 }
 
 #[test]

@@ -102,8 +102,9 @@ fn describe(state: &State, found: &Found<'_>, now_ms: u64) -> String {
     let address = &link.to.address;
     match link.error() {
         _ if is_abandoned(state, found, now_ms) => format!(
-            "link {id} ({address}) was down when its last connection left it; it is tried again an hour later, or when one of \
-             its workers restarts"
+            "link {id} ({address}) was down when its last connection left it; it is tried again {} h later, or when one of \
+             its workers restarts",
+            link.avoided_ms() / 3_600_000
         ),
         // Without the error, the message is the same while the link is up for a moment.
         _ if link.is_flapping(now_ms) => {

@@ -89,8 +89,10 @@ impl Links {
             }
             settle(draft, &id, &mut link);
 
-            let is_needed =
-                link.is_used() || link.state() == LinkState::Broken || link.dead_ms.is_some();
+            let is_needed = link.is_used()
+                || link.state() == LinkState::Broken
+                || link.dead_ms.is_some()
+                || link.abandonments > 0;
             if !is_needed {
                 draft.delete(&key);
             } else if draft.get(&key).and_then(|record| Link::of(&record.value)) != Some(&*link) {
@@ -238,7 +240,7 @@ fn forget(draft: &mut Draft<'_>, ids: &[LinkId]) -> Reply {
     let mut links = Links::default();
     for id in ids {
         if stored(draft, id).is_some_and(|link| link.may_forget(now_ms)) {
-            links.get(draft, id).forget();
+            links.get(draft, id).forget(now_ms);
         }
     }
     finish(draft, links)

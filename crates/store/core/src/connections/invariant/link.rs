@@ -1,7 +1,7 @@
 //! Invariants of links:
 //!
 //! - from feature level 10, each pair of workers with a connection between their partitions has a link that counts them;
-//! - a link names the sessions and addresses of its workers, and one that carries nothing is broken or avoided;
+//! - a link names the sessions and addresses of its workers, and one that carries nothing is broken or remembers a failure;
 //! - no connection is up while an end reports it, or its whole link, as broken.
 
 use std::collections::BTreeMap;

@@ -1,5 +1,6 @@
 //! The record of a link, and the state that follows from its two ends.
 
+use super::Trust;
 use crate::{
     base::{
         extensible::{Since, extensible},
@@ -53,6 +54,8 @@ extensible! {
         8 => dead_ms: Option<u64>, since WITH_LINKS;
         /// Whether it carries connections of sets, and its sender has reported on them.
         9 => carries_sets: bool, since WITH_SETS;
+        /// How often in a row it was dead when its last connection of sets left it.
+        10 => abandonments: u32, since WITH_SETS;
     }
 }
 
@@ -158,6 +161,9 @@ impl Link {
     pub(crate) fn drop_sets(&mut self, now_ms: u64) {
         self.carries_sets = false;
         if self.connections == 0 {
+            if self.distrust(now_ms) == Some(Trust::Dead) {
+                self.abandonments = self.abandonments.saturating_add(1);
+            }
             for side in Side::BOTH {
                 self.observe(side, None, now_ms);
             }

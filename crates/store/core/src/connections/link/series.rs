@@ -4,6 +4,9 @@
 //!            broken for 15 s in all           recovers               60 s               10 min
 //! suspect ------------------------> dead ---------------> suspect ---------> doubtful ----------> forgotten
 //! ```
+//!
+//! Only real traffic tests a link of sets, so each retry of one that is still broken interrupts shards. The time for which it is
+//! avoided therefore doubles each time that it is abandoned as dead. That count outlasts the series, or no retry would find it.
 
 use super::{Link, LinkState};
 
@@ -20,6 +23,10 @@ const RELAPSE_MS: u64 = 10_000;
 const UP_MS: (u64, u64) = (60_000, 600_000);
 /// The same if nobody observes it any more.
 const UNOBSERVED_MS: (u64, u64) = (600_000, 3_600_000);
+/// The longest time for which a link that nobody observes is avoided.
+const AVOIDED_MS_MAX: u64 = 24 * 3_600_000;
+/// How long the abandonments of a link that is no longer avoided are remembered, while no connection returns to it.
+const RETRY_MS: u64 = 3_600_000;
 
 /// Why placement should keep connections off a link. A later one weighs more.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -88,7 +95,7 @@ impl Link {
             }
             LinkState::Broken => return Some(Trust::Suspect),
             LinkState::Up => UP_MS,
-            LinkState::Unknown => UNOBSERVED_MS,
+            LinkState::Unknown => (UNOBSERVED_MS.0, self.avoided_ms()),
         };
         let ago_ms = now_ms.saturating_sub(self.dead_ms?);
         (ago_ms < doubtful_ms).then_some(if ago_ms < suspect_ms {
@@ -98,19 +105,45 @@ impl Link {
         })
     }
 
+    /// Returns for how long placement avoids it after it was dead, if nobody observes it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn avoided_ms(&self) -> u64 {
+        let factor = 2_u64.saturating_pow(self.abandonments.saturating_sub(1));
+        UNOBSERVED_MS.1.saturating_mul(factor).min(AVOIDED_MS_MAX)
+    }
+
     /// Returns whether it is broken, or remembers a failure.
     pub(crate) fn is_troubled(&self) -> bool {
-        self.state() == LinkState::Broken || self.breaks > 0 || self.dead_ms.is_some()
+        self.state() == LinkState::Broken || self.has_series() || self.abandonments > 0
+    }
+
+    fn has_series(&self) -> bool {
+        self.breaks > 0 || self.dead_ms.is_some()
+    }
+
+    /// Returns whether it was abandoned, and has since proved itself or was not tried again.
+    fn has_stale_abandonments(&self, now_ms: u64) -> bool {
+        let remembered_ms = match self.state() {
+            LinkState::Broken => return false,
+            LinkState::Up => UP_MS.1,
+            LinkState::Unknown => self.avoided_ms() + RETRY_MS,
+        };
+        self.abandonments > 0 && self.lasted_ms(now_ms) >= remembered_ms
     }
 
     /// Returns whether it remembers failures that no longer matter.
     #[doc(hidden)]
     #[must_use]
     pub fn may_forget(&self, now_ms: u64) -> bool {
-        self.is_troubled() && !self.is_unsteady(now_ms) && self.distrust(now_ms).is_none()
+        let is_over = !self.is_unsteady(now_ms) && self.distrust(now_ms).is_none();
+        is_over && (self.has_series() || self.has_stale_abandonments(now_ms))
     }
 
-    pub(crate) fn forget(&mut self) {
+    pub(crate) fn forget(&mut self, now_ms: u64) {
         (self.breaks, self.down_ms, self.dead_ms) = (0, 0, None);
+        if self.has_stale_abandonments(now_ms) {
+            self.abandonments = 0;
+        }
     }
 }

@@ -21,6 +21,7 @@ use quorate_core::{
 };
 
 const UP: ConnectionObservation = ConnectionObservation::Up;
+const HOUR_MS: u64 = 3_600_000;
 
 /// The named sets `a` and `b`, with the partitions `t0` and so on, and the workers `a.0`, `a.1`, `b.0` and `b.1`.
 struct Tiers {
@@ -92,6 +93,12 @@ impl Tiers {
 
     fn run(&mut self, command: &Command) -> Result<Reply, Rejection> {
         self.run_after(1, command)
+    }
+
+    /// Lets time pass, and then forgets what no longer matters of the link from `a.0` to `b.0`, as the leader does.
+    fn forget_after(&mut self, after_ms: u64) {
+        let forget = LinkCommand::Forget(vec![LinkId::new(name("a.0"), name("b.0"))]);
+        self.run_after(after_ms, &Command::Link(forget)).unwrap();
     }
 
     /// Takes a partition from its owner, if it has one, and gives it to a worker, if that is possible.
@@ -203,7 +210,7 @@ fn a_report_that_is_about_no_link_is_skipped_with_its_reason() {
 }
 
 #[test]
-fn a_dead_link_loses_its_report_with_its_last_connection_and_is_forgotten_after_an_hour() {
+fn a_dead_link_loses_its_report_with_its_last_connection_and_is_avoided_for_an_hour() {
     let mut tiers = Tiers::connected();
     tiers.report("a.0", &[tiers.peer("b/t0", broken("refused"))]);
     tiers.run_after(20_000, &change("a", &["later"], &[])).unwrap();
@@ -215,9 +222,36 @@ fn a_dead_link_loses_its_report_with_its_last_connection_and_is_forgotten_after_
     let trust = [0, 600_000, 3_600_000].map(|ms| link.distrust(tiers.state.time_ms() + ms));
     assert_eq!((link.error(), trust), (None, [Some(Trust::Suspect), Some(Trust::Doubtful), None]));
 
-    let forget = LinkCommand::Forget(vec![LinkId::new(name("a.0"), name("b.0"))]);
-    tiers.run_after(3_600_000, &Command::Link(forget)).unwrap();
+    tiers.forget_after(HOUR_MS);
+    let link = tiers.link("a.0", "b.0").unwrap();
+    assert_eq!((link.dead_ms, link.may_forget(tiers.state.time_ms())), (None, false));
+    tiers.forget_after(HOUR_MS);
     assert_eq!(tiers.link("a.0", "b.0"), None);
+}
+
+#[test]
+fn a_link_that_is_dead_at_each_retry_is_avoided_twice_as_long_up_to_a_day_until_it_works() {
+    let mut tiers = Tiers::connected();
+    tiers.assign("b/t1", "b.1");
+    let fail_for_hours = |tiers: &mut Tiers, hours: u64| {
+        tiers.report("a.0", &[tiers.peer("b/t0", broken("refused"))]);
+        tiers.forget_after(20_000);
+        tiers.assign("b/t0", "b.1");
+
+        let link = tiers.link("a.0", "b.0").unwrap();
+        let end_ms = link.since_ms + hours * HOUR_MS;
+        let trust = [end_ms - 1, end_ms].map(|at_ms| link.distrust(at_ms));
+        assert_eq!(trust, [Some(Trust::Doubtful), None], "{hours} h");
+        tiers.forget_after(hours * HOUR_MS);
+        tiers.assign("b/t0", "b.0");
+    };
+    for hours in [1, 2, 4, 8, 16, 24, 24] {
+        fail_for_hours(&mut tiers, hours);
+    }
+
+    tiers.report("a.0", &[tiers.peer("b/t0", UP)]);
+    tiers.forget_after(600_000);
+    fail_for_hours(&mut tiers, 1);
 }
 
 #[test]

@@ -48,4 +48,8 @@ pub(super) fn add(golden: &mut Golden) {
     link.carries_sets = true;
     let records = [Record::Edge(record.into()), Record::Link(link.into())];
     golden.add("links.of_sets.records", &(Key::of::<Edge>(&edge), records));
+
+    let mut link = Link::default();
+    link.abandonments = 2;
+    golden.add("links.of_sets.abandoned", &Record::Link(link.into()));
 }
