@@ -123,7 +123,7 @@ impl Running {
             let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
             let (coordinator, metrics) = (self.node.coordinator().clone(), Metrics::new().streams);
             let watches =
-                Watches::start(coordinator, Limits::default(), metrics, &tasks, stop.clone());
+                Watches::start(coordinator, Limits::default(), None, metrics, &tasks, stop.clone());
             (WatchServer::new(watches), stop.drop_guard())
         };
         self.watches.get_or_init(|| self.process.enter(start)).0.clone()

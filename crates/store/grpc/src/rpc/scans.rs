@@ -17,7 +17,7 @@ use tokio::{
     time::{Instant, sleep, timeout_at},
 };
 
-/// The machine's memory for each place in the queue. At 16 KiB for a call, a full queue takes 1/16.
+/// The coordinator's memory for each place in the queue. At 16 KiB for a call, a full queue takes 1/16.
 const MEMORY_PER_PLACE: u64 = 256 << 10;
 const PLACES_MIN: u64 = 1 << 10;
 const PLACES_MAX: u64 = 1 << 14;
@@ -39,9 +39,11 @@ pub struct Turn(Option<Scans>);
 
 impl Scans {
     /// Heavy reads get half of the cores, so that consensus and light requests keep the others.
-    pub(crate) fn for_this_machine() -> Self {
+    /// `memory_bytes` is `node.memory_bytes`.
+    pub(crate) fn for_coordinator(memory_bytes: Option<u64>) -> Self {
         let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
-        let places = (memory::limit(None).bytes / MEMORY_PER_PLACE).clamp(PLACES_MIN, PLACES_MAX);
+        let places =
+            (memory::limit(memory_bytes).bytes / MEMORY_PER_PLACE).clamp(PLACES_MIN, PLACES_MAX);
         Self::new(cores.div_ceil(2), usize::try_from(places).unwrap_or(usize::MAX))
     }
 
@@ -119,5 +121,14 @@ mod tests {
         assert!(ask(3).await.is_none(), "its deadline passes");
         drop((flood, turn));
         assert_eq!(scans.0.lock().free, 1, "callers that have gone keep no turn");
+    }
+
+    #[tokio::test]
+    async fn the_queue_is_sized_for_the_configured_memory() {
+        let scans = Scans::for_coordinator(Some(512 << 20));
+        scans.0.lock().free = 0;
+        let mut flood: Vec<_> = (0..2_100).map(|_| scans.ask(Flow(1), READ_MAX).boxed()).collect();
+        flood.retain_mut(|read| read.now_or_never().is_none());
+        assert_eq!(flood.len(), 2_048, "the others were shed");
     }
 }

@@ -216,7 +216,8 @@ fn etcd_off() -> axum::Router {
 fn start_watches(context: &Context) -> Watches {
     let Context { coordinator, config, metrics, tasks, shutdown, .. } = context;
     let (limits, streams) = (config.limits.clone(), metrics.streams.clone());
-    Watches::start(coordinator.clone(), limits, streams, tasks, shutdown.clone())
+    let memory_bytes = config.node.memory_bytes;
+    Watches::start(coordinator.clone(), limits, memory_bytes, streams, tasks, shutdown.clone())
 }
 
 fn add_health(routes: Dispatch, context: &Context) -> Dispatch {

@@ -80,11 +80,12 @@ pub(super) enum Ended {
 }
 
 impl Watches {
-    /// Starts the pacer, which runs until `shutdown`.
+    /// Starts the pacer, which runs until `shutdown`. `memory_bytes` is `node.memory_bytes`.
     #[must_use]
     pub fn start(
         coordinator: Coordinator,
         limits: Limits,
+        memory_bytes: Option<u64>,
         metrics: StreamMetrics,
         tasks: &TaskTracker,
         shutdown: CancellationToken,
@@ -102,7 +103,7 @@ impl Watches {
         let ticks = watch::Sender::new(Tick { access_changed: Revision(0), ended: None });
         let subscribed = Notify::new();
         let slots = Slots::new("watches", "limits.watchers_max", limits.watchers_max);
-        let scans = Scans::for_this_machine();
+        let scans = Scans::for_coordinator(memory_bytes);
         let hub = Arc::new(Hub {
             coordinator,
             limits,
