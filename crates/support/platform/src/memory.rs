@@ -2,7 +2,10 @@
 //!
 //! Source: the Linux kernel's `admin-guide/cgroup-v2.rst`, `cgroup-v1/memory.rst` and `filesystems/proc.rst`.
 
-use std::path::{Path, PathBuf};
+use std::{
+    ffi::c_int,
+    path::{Path, PathBuf},
+};
 
 use rustix::process::{Resource, getrlimit};
 
@@ -15,8 +18,7 @@ pub struct MemoryLimit {
     pub source: &'static str,
 }
 
-/// Returns the smallest limit of this process. The fallback checks only rlimits, and returns `None`
-/// if none is set.
+/// Returns the smallest limit of this process. The fallback knows no control groups.
 #[must_use]
 pub fn limit() -> Option<MemoryLimit> {
     let rlimits = [(Resource::Data, "RLIMIT_DATA"), (Resource::As, "RLIMIT_AS")];
@@ -31,7 +33,21 @@ fn of_system() -> Option<MemoryLimit> {
     if crate::linux::is_selected() {
         return of_linux(&|path| Some(String::from_utf8_lossy(&std::fs::read(path).ok()?).into()));
     }
-    None
+    ram()
+}
+
+fn ram() -> Option<MemoryLimit> {
+    let pages = sysconf(libc::_SC_PHYS_PAGES)?;
+    let page_bytes = sysconf(libc::_SC_PAGESIZE)?;
+    Some(MemoryLimit { bytes: pages.saturating_mul(page_bytes), source: "RAM" })
+}
+
+/// Returns `None` if the system does not know the value.
+fn sysconf(name: c_int) -> Option<u64> {
+    #[expect(unsafe_code, reason = "no safe binding exists")]
+    // SAFETY: the call takes no pointer and is thread-safe. It returns -1 for an unknown name.
+    let value = unsafe { libc::sysconf(name) };
+    u64::try_from(value).ok().filter(|value| *value > 0)
 }
 
 /// Reads a file, or returns `None` if it is missing or unreadable.

@@ -2,11 +2,12 @@
 
 use std::{
     fs,
-    io::{BufRead as _, BufReader, Write as _},
+    io::{BufRead as _, BufReader, Write as _, read_to_string},
+    net::TcpStream,
     process::{Command, Stdio},
 };
 
-use quorate_testkit::internal::until_blocking;
+use quorate_testkit::internal::{DEADLINE, until_blocking};
 use rustix::process::Signal;
 
 use crate::harness::{Cluster, Running, command, signal};
@@ -41,6 +42,27 @@ fn a_cluster_stores_data_and_keeps_a_session_until_its_holder_pauses() {
     until_blocking("the session to expire", || cluster.json(&["session", "list"]).is_empty());
     signal(holder.child.id(), Signal::CONT);
     assert_eq!(holder.ended().code(), Some(4));
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_coordinator_detects_the_ram_of_its_machine() {
+    let getconf = |name: &str| -> u64 {
+        let output = Command::new("getconf").arg(name).output().unwrap();
+        String::from_utf8(output.stdout).unwrap().trim().parse().unwrap()
+    };
+    let cluster = Cluster::start_from(portable(), &["--base-port", "0"]);
+
+    let address = cluster.member(1)["metrics"].as_str().unwrap().split('/').nth(2).unwrap();
+    let mut stream = TcpStream::connect(address).unwrap();
+    stream.set_read_timeout(Some(DEADLINE)).unwrap();
+    write!(stream, "GET /metrics HTTP/1.0\r\nHost: {address}\r\n\r\n").unwrap();
+    let metrics = read_to_string(stream).unwrap();
+
+    let limit = metrics.lines().find_map(|line| {
+        line.strip_prefix("quorate_process_memory_limit_bytes")?.trim().parse::<u64>().ok()
+    });
+    assert_eq!(limit, Some(getconf("_PHYS_PAGES") * getconf("PAGESIZE")));
 }
 
 #[test]
