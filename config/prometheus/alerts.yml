@@ -36,7 +36,7 @@
           },
           "annotations": {
             "summary": "Prometheus cannot scrape a coordinator",
-            "description": "Its disk and memory are not monitored. Prometheus's page of targets has the error."
+            "description": "Its disk and memory are not monitored. Prometheus's page of targets has the error. This alert fires only while another coordinator of the same job can be scraped."
           }
         },
         {

@@ -238,7 +238,7 @@ tests:
         alertname: QuorateTargetDown
         exp_alerts:
           - exp_labels: { severity: warning, job: quorate, instance: b }
-            exp_annotations: {"summary": "Prometheus cannot scrape a coordinator", "description": "Its disk and memory are not monitored. Prometheus's page of targets has the error."}
+            exp_annotations: {"summary": "Prometheus cannot scrape a coordinator", "description": "Its disk and memory are not monitored. Prometheus's page of targets has the error. This alert fires only while another coordinator of the same job can be scraped."}
       - eval_time: 15m
         alertname: QuorateTokenExpires
         exp_alerts:
