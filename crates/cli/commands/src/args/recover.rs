@@ -76,9 +76,13 @@ pub(crate) struct Choose {
 
 const CHOOSE_EXAMPLES: &str = "\
 When a restored or recovered cluster can reach the cluster that it replaces, only one of the two
-clusters serves clients, and the other waits. If each cluster has writes that the other lacks, the
-new cluster serves. This command overrides that choice while the coordinators are running. It needs
-a quorum of the chosen cluster. It deletes nothing, and you can choose again.
+clusters serves clients. If each cluster has writes that the other lacks, the new cluster serves.
+This command overrides that choice while the coordinators are running. It needs a quorum of the
+chosen cluster. It deletes nothing, and you can choose again.
+
+The coordinators of the cluster that does not serve normally wait. They exit instead if their
+cluster was replaced with --force, or if it is a new cluster that has never served and the former
+cluster continues automatically.
 
 The chosen cluster ends its sessions, and grants no lock, partition or allocation until the other
 cluster's sessions have expired. The chosen cluster's revisions and fencing tokens continue above
