@@ -3,6 +3,9 @@
 //! By default, a save has the state to itself, as in a handoff: the shard's requests and its task pause. A program that chooses
 //! the interval takes a consistent snapshot itself, and nothing pauses.
 //!
+//! A pause is limited, so that a database that hangs does not stop the service. A save that outlasts its pause may be torn: it may
+//! mix the state before and after a change. It is then repeated, in a pause that is long enough for it.
+//!
 //! Invariant: a periodic save holds a guard, so a handoff waits for it as for a request, and it never overwrites a later save.
 
 use std::{pin::pin, sync::Arc, time::Duration};
@@ -27,6 +30,8 @@ const INTERVAL_MAX: Duration = Duration::from_millis(WAIT_MS_MAX);
 const SERVED_PER_SAVE: u32 = 100;
 /// The same for an attempt that has failed.
 const SERVED_PER_FAILURE: u32 = 4;
+/// Slow saves lengthen the limit of a pause up to this, which is 20% of [`INTERVAL_MAX`].
+const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// How long new requests first wait for those in flight.
 const DRAIN_MIN: Duration = Duration::from_millis(100);
 /// A save that requests or the task delay for this long is reported.
@@ -47,7 +52,7 @@ pub(super) struct PeriodicSaves {
     pub(super) keeper: Arc<StateKeeper>,
     pub(super) table: Arc<Table>,
     pub(super) schedule: Schedule,
-    /// A save that takes longer is reported, and its shard is served again.
+    /// A save that takes longer is reported. It is also the lowest limit of a pause.
     pub(super) overdue_after: Duration,
 }
 
@@ -68,10 +73,11 @@ impl PeriodicSaves {
         let phase = ((f64::from(shard.partition().id().fingerprint()) + 1.0) * SPREAD).fract();
         let mut due_at = Instant::now() + interval.mul_f64(phase);
         let mut failures = 0;
+        let mut pause_limit = self.overdue_after;
         while timeout_at(due_at, shard.leaving()).await.is_err() {
             let began = Instant::now();
             due_at = began + interval;
-            if pauses && !shard.task_gate().is_running() && !shard.traffic().has_unsaved_changes() {
+            if pauses && !may_have_changed(&shard) {
                 continue;
             }
 
@@ -82,9 +88,11 @@ impl PeriodicSaves {
                 permit = self.keeper.admit_periodic_save(), if !pauses => (permit, None),
             };
             let admitted_at = Instant::now();
-            let Some(saved) = self.save(&shard, &state, permit, pause).await else { return };
-            let paused =
-                if pauses { admitted_at.elapsed().min(self.overdue_after) } else { Duration::ZERO };
+            let Some(saved) = self.save(&shard, &state, permit, pause, pause_limit).await else {
+                return;
+            };
+            let took = admitted_at.elapsed();
+            let paused = if pauses { took.min(pause_limit) } else { Duration::ZERO };
 
             let Err(error) = saved else {
                 failures = 0;
@@ -92,7 +100,14 @@ impl PeriodicSaves {
                 if let Some(late) = late {
                     self.keeper.warn_of_late_saves(shard.name(), late);
                 }
-                due_at = due_at.max(admitted_at + (paused * SERVED_PER_SAVE).min(INTERVAL_MAX));
+
+                let may_be_torn = pauses && took >= pause_limit && may_have_changed(&shard);
+                due_at = if may_be_torn {
+                    Instant::now() + Duration::from_millis(TICK_MS)
+                } else {
+                    due_at.max(admitted_at + (paused * SERVED_PER_SAVE).min(INTERVAL_MAX))
+                };
+                pause_limit = self.pause_limit_after(took);
                 continue;
             };
 
@@ -103,6 +118,15 @@ impl PeriodicSaves {
                 shard.say(Remark::PeriodicSaveFailed(format!("periodic {error}")));
             }
         }
+    }
+
+    /// Returns the limit of the next pause, after a successful save that `took` this long.
+    fn pause_limit_after(&self, took: Duration) -> Duration {
+        // A longer pause is of no use to a save that would outlast it too.
+        if took >= PAUSE_MAX {
+            return self.overdue_after;
+        }
+        (took * 2).min(PAUSE_MAX).max(self.overdue_after)
     }
 
     /// Waits until a save may start, no request is in flight and the task rests. The shard is served during every long wait.
@@ -176,6 +200,7 @@ impl PeriodicSaves {
         state: &AnyState,
         permit: Permit,
         mut pause: Option<Pause<'_>>,
+        pause_limit: Duration,
     ) -> Option<Result<(), String>> {
         // A handoff marks the shard before it waits for the guards, so one of the two sees the other.
         let guard = shard.guard(None);
@@ -185,19 +210,24 @@ impl PeriodicSaves {
 
         let changes = shard.traffic().changes();
         let mut saving = pin!(self.keeper.run_save(permit, guard, state.clone()));
-        let mut patience = self.overdue_after;
+        let mut pause_end = pin!(sleep(pause_limit));
+        let mut overdue = pin!(sleep(self.overdue_after));
         loop {
-            if let Ok(saved) = timeout(patience, &mut saving).await {
-                if saved.is_ok() {
-                    shard.traffic().note_saved(changes);
+            tokio::select! {
+                biased;
+                saved = &mut saving => {
+                    if saved.is_ok() {
+                        shard.traffic().note_saved(changes);
+                    }
+                    return Some(saved);
                 }
-                return Some(saved);
+                () = &mut pause_end, if pause.is_some() => drop(pause.take()),
+                () = &mut overdue => {
+                    let cause = "periodic save has not returned within the handoff timeout";
+                    self.report(shard, cause.to_owned());
+                    overdue.as_mut().reset(Instant::now() + Duration::from_millis(RETRY_MS));
+                }
             }
-            // A database that hangs must not stop the service.
-            drop(pause.take());
-            let cause = "periodic save has not returned within the handoff timeout";
-            self.report(shard, cause.to_owned());
-            patience = Duration::from_millis(RETRY_MS);
         }
     }
 
@@ -213,4 +243,9 @@ impl Drop for Pause<'_> {
         self.shard.traffic().open();
         self.table.wake_requests();
     }
+}
+
+/// Returns whether a request or the task may have changed the state since the last successful save began.
+fn may_have_changed(shard: &Shard) -> bool {
+    shard.task_gate().is_running() || shard.traffic().has_unsaved_changes()
 }

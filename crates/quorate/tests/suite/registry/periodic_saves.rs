@@ -14,7 +14,7 @@ use quorate_testkit::{SimCluster, internal::simulated};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::keeping::error_of;
-use crate::{common::local, connect};
+use crate::{HANDOFF_TIMEOUT, common::local, connect};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -46,6 +46,21 @@ async fn change(state: &AtomicU32, takes: Duration) {
 async fn request(router: &Router, takes: Duration) {
     let guard = local(router, "k").await;
     change(quorate::internal::state_of::<Arc<AtomicU32>>(&guard).unwrap(), takes).await;
+}
+
+/// Changes the state once a second for `duration`. Returns the longest time that a request has waited.
+async fn keep_changing(router: &Router, duration: Duration) -> Duration {
+    request(router, Duration::ZERO).await;
+    let end = Instant::now() + duration;
+    let mut longest_wait = Duration::ZERO;
+    while Instant::now() < end {
+        sleep(SECOND).await;
+        let began = Instant::now();
+        let guard = router.wait_for_guard(0).await.unwrap();
+        longest_wait = longest_wait.max(began.elapsed());
+        quorate::internal::state_of::<Arc<AtomicU32>>(&guard).unwrap().fetch_add(2, SeqCst);
+    }
+    longest_wait
 }
 
 #[track_caller]
@@ -131,6 +146,41 @@ async fn a_save_that_hangs_pauses_requests_only_for_the_handoff_timeout() {
         sleep(SECOND).await;
     }
     assert!(error_of(&cluster, "s/0").await.contains("has not returned"));
+}
+
+#[tokio::test(crate = "simulated")]
+async fn a_save_that_outlasts_its_pause_is_repeated_in_a_longer_one_and_later_saves_fit() {
+    let cluster = SimCluster::serving(1).await;
+    let (set, saves) = set(&connect(&cluster), 15 * SECOND);
+    let shards = set.serve_at("a").await.unwrap();
+    keep_changing(&shards.router(), 60 * SECOND).await;
+    let (before, after) = saves.lock().remove(0);
+    assert_ne!(before, after, "nothing says yet how long a save takes");
+    assert_consistent(&saves, 1);
+
+    keep_changing(&shards.router(), 300 * SECOND).await;
+    assert_consistent(&saves, 2);
+    assert_eq!(saves.lock().len(), 2, "5 minutes apart");
+}
+
+#[tokio::test(crate = "simulated")]
+async fn a_save_that_outlasts_its_pause_is_not_repeated_if_nothing_has_changed() {
+    let cluster = SimCluster::serving(1).await;
+    let (set, saves) = set(&connect(&cluster), 15 * SECOND);
+    let shards = set.serve_at("a").await.unwrap();
+    request(&shards.router(), Duration::ZERO).await;
+    sleep(60 * SECOND).await;
+    assert_eq!(*saves.lock(), [(2, 2)]);
+}
+
+#[tokio::test(crate = "simulated")]
+async fn saves_of_over_a_minute_pause_requests_only_for_the_handoff_timeout() {
+    let cluster = SimCluster::serving(1).await;
+    let (set, saves) = set(&connect(&cluster), 70 * SECOND);
+    let shards = set.serve_at("a").await.unwrap();
+    let longest_wait = keep_changing(&shards.router(), 180 * SECOND).await;
+    assert!(longest_wait < HANDOFF_TIMEOUT + SECOND, "{longest_wait:?}");
+    assert_eq!(saves.lock().len(), 2);
 }
 
 #[tokio::test(crate = "simulated")]
