@@ -3,6 +3,9 @@
 //! A batch takes lines from many files. Which files, and up to where, is committed before its first
 //! line is sent, so a replay has the same order whatever has arrived since. Only the last file of a
 //! batch continues without another commit.
+//!
+//! A line's id depends on its number among all messages. So a replay skips the numbers of lines that are gone, and the lines of
+//! later files keep their ids.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -24,7 +27,7 @@ use super::{
     ledger::{CURSORS_MAX, Ledger, Listing, Segment, Watermark, parse_position, position},
     reader::{Cursor, Progress, Reader},
     rotation::{rotation, uncompressed},
-    source::{Batch, Poller, decode_detail, encode_detail},
+    source::{Batch, Poller},
     split::{Line, LineOptions},
     stat::{SETTLE_TIME, Stat},
 };
@@ -48,6 +51,8 @@ pub(super) struct Directory {
     is_same_directory: bool,
     /// The stored offset, until reading has resumed from it.
     resume: Option<Segment>,
+    /// The number of the last message that was yielded. See [`Resume::number`].
+    number: u64,
     listing: Listing,
 
     /// Listed files that may have unread lines, in reading order.
@@ -153,7 +158,7 @@ fn may_derive_from(
 impl Directory {
     pub(super) fn new(path: PathBuf, bytes_max: usize, resume: &Resume) -> io::Result<Self> {
         let stored = resume.position.as_deref().filter(|it| !it.is_empty());
-        let ledger: Option<Ledger> = decode_detail(&resume.detail);
+        let ledger = Ledger::decode(&resume.detail);
         let archive = match ledger {
             Some(_) => Archive::load(&resume.cursors)?,
             None => Archive::replacing(&resume.cursors),
@@ -165,6 +170,7 @@ impl Directory {
             archive,
             is_same_directory: true,
             resume: stored.map(parse_position).transpose()?,
+            number: resume.number,
             listing: Listing::new(),
             parked: BTreeMap::new(),
             queue: VecDeque::new(),
@@ -197,7 +203,7 @@ impl Directory {
         let (listing, segments) = (self.list(batch)?, self.ledger.segments.clone());
         let first = (0..segments.len()).find(|it| self.ledger.position_name(*it) == stored.name);
         let Some(first) = first else { return self.resume_unverified(stored, &listing, batch) };
-        let detail = encode_detail(&self.ledger);
+        let mut detail = self.ledger.encode();
         for (index, Segment { name, start }) in segments.into_iter().enumerate().skip(first) {
             let Some(end) = self.ledger.cursors.get(&name).copied() else { continue };
             let cursor =
@@ -213,19 +219,35 @@ impl Directory {
                 let mut reader = Reader::resume(&file, &cursor, self.options).ok()??;
                 reader.replay(end.offset, &mut lines).ok()?.then_some(reader)
             });
+            let is_last = index + 1 == self.ledger.segments.len();
             if reader.is_some() {
+                self.skip_lost_lines(index, &detail, batch);
                 self.push_lines(index, lines, &detail, batch);
-            } else if cursor.offset < end.offset || index + 1 == self.ledger.segments.len() {
+            } else if cursor.offset < end.offset || is_last {
                 if cursor.offset < end.fingerprint.length && !listing.contains_key(&name) {
                     batch.warn(&path, format_args!("missing; read up to offset {}", cursor.offset));
                 }
+                // If the file returns, it is read from here, even after another crash.
                 self.ledger.cursors.insert(name.clone(), cursor);
-                self.must_restart = true;
+                detail = self.ledger.encode();
+                // The ledger does not say how many lines the last file had.
+                self.must_restart |= is_last || self.ledger.numbers.is_empty();
             }
             self.current = reader.map(|reader| (name, reader));
         }
         self.committed = self.current.as_ref().map(|(name, _)| name.clone());
         Ok(())
+    }
+
+    /// Uses up the numbers of the lines before a segment that could not be replayed.
+    fn skip_lost_lines(&mut self, segment: usize, detail: &Bytes, batch: &mut Batch) {
+        let Some(&number) = self.ledger.numbers.get(segment) else { return };
+        let name = self.ledger.position_name(segment);
+        let start = position(self.ledger.segments[segment].start, &name);
+        while self.number < number {
+            batch.items.push(Item::Progress { position: start.clone(), detail: detail.clone() });
+            self.number += 1;
+        }
     }
 
     /// Resumes from an offset without a ledger: all earlier names count as read.
@@ -251,7 +273,7 @@ impl Directory {
                 None => batch.warn(&path, replaced(stored.start)),
             }
         }
-        let (position, detail) = (position(stored.start, name), encode_detail(&self.ledger));
+        let (position, detail) = (position(stored.start, name), self.ledger.encode());
         batch.items.push(match self.current {
             Some(_) => Item::Commit { position, detail },
             None => Item::Restart { position, detail },
@@ -507,8 +529,15 @@ impl Directory {
         let Some((last, _)) = parts.last() else { return };
         self.committed = Some(last.clone());
         let segments = parts.iter().map(|it| Segment { name: it.0.clone(), start: it.1[0].start });
-        self.ledger.begin_batch(segments.collect());
-        let detail = encode_detail(&self.ledger);
+        let mut numbers = Vec::new();
+        let mut number = self.number;
+        for (_, lines) in &parts {
+            numbers.push(number);
+            number += lines.len() as u64;
+        }
+        self.ledger.begin_batch(segments.collect(), numbers);
+
+        let detail = self.ledger.encode();
         if !is_committed {
             let (first, detail) = (&self.ledger.segments[0], detail.clone());
             let position = position(first.start, &self.ledger.position_name(0));
@@ -524,12 +553,13 @@ impl Directory {
         }
     }
 
-    fn push_lines(&self, segment: usize, lines: Vec<Line>, detail: &Bytes, batch: &mut Batch) {
+    fn push_lines(&mut self, segment: usize, lines: Vec<Line>, detail: &Bytes, batch: &mut Batch) {
         let path = self.path.join(&self.ledger.segments[segment].name);
         let name = self.ledger.position_name(segment);
         for line in lines {
             let position = position(line.end, &name);
             batch.push(&path, line, position, detail);
+            self.number += 1;
         }
     }
 }

@@ -12,7 +12,11 @@ use std::{
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{reader::Cursor, source::parse_offset, stat::Stat};
+use super::{
+    reader::Cursor,
+    source::{decode_detail, encode_detail, parse_offset},
+    stat::Stat,
+};
 
 /// Above this many cursors, the ledger passes them to the archive.
 pub(super) const CURSORS_MAX: usize = 1024;
@@ -29,6 +33,11 @@ pub(super) struct Ledger {
     /// The greatest name that was read before `segments`.
     pub(super) greatest: OsString,
     pub(super) watermark: Watermark,
+    /// For each of `segments`, the number of the last message before it. Empty in a ledger of releases up to 0.6.0.
+    ///
+    /// It is stored after the other fields, where those releases ignore it.
+    #[serde(skip)]
+    pub(super) numbers: Vec<u64>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -84,6 +93,18 @@ pub(super) fn position(offset: u64, name: &OsStr) -> Bytes {
 }
 
 impl Ledger {
+    /// Returns `None` if the detail is absent or unreadable.
+    pub(super) fn decode(detail: &[u8]) -> Option<Self> {
+        match decode_detail::<(Self, Vec<u64>)>(detail) {
+            Some((ledger, numbers)) => Some(Self { numbers, ..ledger }),
+            None => decode_detail(detail),
+        }
+    }
+
+    pub(super) fn encode(&self) -> Bytes {
+        encode_detail(&(self, &self.numbers))
+    }
+
     /// Returns the name that positions in a segment carry. A worker that ignores the ledger reads
     /// all files after that name, so a late file gets a nonexistent name that sorts just after the
     /// greatest.
@@ -96,9 +117,10 @@ impl Ledger {
         name
     }
 
-    pub(super) fn begin_batch(&mut self, segments: Vec<Segment>) {
+    pub(super) fn begin_batch(&mut self, segments: Vec<Segment>, numbers: Vec<u64>) {
         let names = self.segments.iter().map(|it| &it.name);
         self.greatest = names.fold(&self.greatest, Ord::max).clone();
         self.segments = segments;
+        self.numbers = numbers;
     }
 }

@@ -119,9 +119,8 @@ pub(crate) enum Item {
     Message { record: Record, detail: Bytes, receipt: Option<oneshot::Sender<Option<Cause>>> },
     /// Input that cannot be a message. Its beginning goes to the dead-letter queue, and the position moves past it.
     Rejected { record: Record, detail: Bytes, why: String },
-    /// Input that the source filters out. The position moves past it once everything before it is
-    /// finished.
-    #[cfg_attr(not(feature = "nats"), expect(dead_code, reason = "only NATS has filters"))]
+    /// Input that the source filters out or has lost. It takes a message's number, and the position moves past it once
+    /// everything before it is finished.
     Progress { position: Bytes, detail: Bytes },
     /// Waits until everything in flight is finished, and stores a position before later messages depend on it.
     Commit { position: Bytes, detail: Bytes },
@@ -163,6 +162,9 @@ pub(crate) struct Resume {
     pub(crate) detail: Bytes,
     /// The names and values that [`Item::Cursors`] has stored.
     pub(crate) cursors: Vec<(String, Bytes)>,
+    /// The number of the last message before the position. Each [`Item::Message`], [`Item::Rejected`] and [`Item::Progress`]
+    /// takes the next number, which is part of a message's id.
+    pub(crate) number: u64,
 }
 
 /// A type-erased source.

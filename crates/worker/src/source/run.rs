@@ -216,7 +216,8 @@ impl Running {
             self.options.clone();
         let StoredPosition { position, detail, .. } = self.stored.clone();
         let cursors = cursors::load(&self.options.store).await;
-        self.source = Some(maker.open(&context, &Resume { position, detail, cursors })?);
+        let number = self.number();
+        self.source = Some(maker.open(&context, &Resume { position, detail, cursors, number })?);
         let (never, mut backoff) = (AtomicU64::new(0), Backoff::up_to(RETRY_MAX));
         let (mut has_ended, mut retry_at) = (false, None);
         let (waited_us, mut held) = (self.replay.waited_us.clone(), pin!(hold.cancelled()));

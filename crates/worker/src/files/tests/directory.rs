@@ -1,6 +1,6 @@
 //! Files that arrive in a directory in any order.
 
-use std::os::unix::fs::symlink;
+use std::{ffi::OsString, os::unix::fs::symlink};
 
 use super::*;
 use crate::files::{
@@ -32,16 +32,76 @@ fn a_replay_keeps_its_order_when_files_arrive_or_grow() {
     }
 }
 
-#[test]
-fn a_file_that_disappears_with_lines_in_flight_does_not_pass_on_its_ids() {
+/// A source that has crashed in its second batch, with the lines 3 to 7 in flight. Each line is its message's number.
+fn crashed_in_three_files() -> Run {
     let mut run = Run::new(Kind::Directory);
-    run.write("a", "1\n2\n");
-    run.write("b", "3\n");
-    run.read();
-    run.crash_after(0);
-    fs::remove_file(run.path("a")).unwrap();
-    assert_eq!((run.read().as_str(), run.stored.id.0), ("3", 1));
-    run.assert_warned("a: missing; read up to offset 2");
+    run.write("0", "1\n");
+    assert_eq!(run.read(), "1");
+    run.write("a", "2\n3\n4\n");
+    run.write("b", "5\n6\n");
+    run.write("c", "7\n");
+    assert_eq!(run.read(), "2 3 4 5 6 7");
+    run.crash_after(1);
+    run
+}
+
+#[test]
+fn a_replay_keeps_the_ids_of_intact_files_when_earlier_files_were_removed() {
+    for (removed, replayed) in [("a", "5 6 7"), ("b", "3 4 7"), ("a b", "7")] {
+        let mut run = crashed_in_three_files();
+        for name in removed.split(' ') {
+            fs::remove_file(run.path(name)).unwrap();
+        }
+        run.history.clear();
+        assert_eq!(run.read(), replayed);
+        run.assert_warned("missing; read up to offset");
+
+        let ids: Vec<_> = run.history.iter().map(|stored| stored.id).collect();
+        let expected: Vec<(u32, u32)> =
+            replayed.split(' ').map(|line| (0, line.parse().unwrap())).collect();
+        assert_eq!(ids, expected, "without {removed}");
+    }
+}
+
+#[test]
+fn a_crash_while_lost_lines_are_skipped_keeps_later_ids_and_the_offset_of_the_missing_file() {
+    let mut run = crashed_in_three_files();
+    run.rename("a", ".a");
+    let first = run.poll().unwrap().items.remove(0);
+    assert_eq!(run.store(first), None);
+    run.stop();
+    assert_eq!((run.read().as_str(), run.stored.id), ("5 6 7", (0, 7)));
+
+    run.rename(".a", "a");
+    assert_eq!(run.read(), "3 4");
+}
+
+#[test]
+fn the_last_file_of_a_batch_does_not_pass_on_its_ids_when_it_is_removed() {
+    let mut run = crashed_in_three_files();
+    fs::remove_file(run.path("c")).unwrap();
+    assert_eq!((run.read().as_str(), run.stored.id), ("3 4 5 6", (0, 6)));
+    run.write("d", "new\n");
+    assert_eq!((run.read().as_str(), run.stored.id), ("new", (1, 7)));
+}
+
+/// The layouts that release 0.6.0 reads and writes.
+type ReleasedCursor = (u64, (u64, u64, u64), u64, u64);
+type ReleasedLedger =
+    (BTreeMap<OsString, ReleasedCursor>, Vec<(OsString, u64)>, OsString, (OsString, u64, u64, u64));
+
+#[test]
+fn a_ledger_that_an_earlier_release_has_rewritten_is_replayed() {
+    // It has no numbers, so the lines after a removed file get fresh ids.
+    for (is_removed, replayed, id) in [(false, "3 4 5 6 7", (0, 7)), (true, "5 6 7", (1, 5))] {
+        let mut run = crashed_in_three_files();
+        let ledger: ReleasedLedger = decode_detail(&run.stored.detail).unwrap();
+        run.stored.detail = encode_detail(&ledger);
+        if is_removed {
+            fs::remove_file(run.path("a")).unwrap();
+        }
+        assert_eq!((run.read().as_str(), run.stored.id), (replayed, id));
+    }
 }
 
 #[test]

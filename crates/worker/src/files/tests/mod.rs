@@ -91,7 +91,8 @@ impl Run {
     fn poll(&mut self) -> io::Result<Batch> {
         let Stored { position, detail, .. } = self.stored.clone();
         let cursors = BTreeMap::clone(&self.stored.cursors).into_iter().collect();
-        let (resume, log) = (Resume { position, detail, cursors }, self.path("log"));
+        let resume = Resume { position, detail, cursors, number: u64::from(self.stored.id.1) };
+        let log = self.path("log");
         let poller = self.poller.get_or_insert_with(|| match self.kind {
             Kind::File => Box::new(Follower::new(log, Mode::File, BYTES_MAX, &resume).unwrap()),
             Kind::Follow => Box::new(Follower::new(log, Mode::Follow, BYTES_MAX, &resume).unwrap()),
@@ -120,6 +121,7 @@ impl Run {
 
     fn store(&mut self, item: Item) -> Option<String> {
         let restarts = self.stored.id.0 + u32::from(matches!(item, Item::Restart { .. }));
+        let is_skipped = matches!(item, Item::Progress { .. });
         let (position, detail, line) = match item {
             Item::Message { record, detail, .. } => {
                 (record.position, detail, Some(String::from_utf8(record.data.into()).unwrap()))
@@ -143,7 +145,7 @@ impl Run {
             | Item::Commit { position, detail }
             | Item::Progress { position, detail } => (position, detail, None),
         };
-        let id = (restarts, self.stored.id.1 + u32::from(line.is_some()));
+        let id = (restarts, self.stored.id.1 + u32::from(line.is_some() || is_skipped));
         self.stored =
             Stored { position: Some(position), detail, cursors: self.stored.cursors.clone(), id };
         line.inspect(|_| self.history.push(self.stored.clone()))
