@@ -1,7 +1,8 @@
 //! Asks the cluster about a worker's share, for as long as the lifecycle has a question.
 //!
 //! A worker that has its share and no failures asks nothing. One that only waits for its share asks ever less often, since
-//! thousands may wait for minutes while large sets are placed.
+//! thousands may wait for minutes while large sets are placed. Its questions are also local reads, which cost the leader nothing.
+//! Any state that has its registration gives a true answer, and a stale one only makes it ask again.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -80,6 +81,7 @@ impl Inquiry {
             return;
         }
         let call = get_share(&self.client, &self.worker, self.session, &question.kept);
+        let call = if question.is_urgent { call } else { call.local() };
         let pause = self.pauses.next(question.is_urgent, Instant::now());
         self.is_urgent = question.is_urgent;
 

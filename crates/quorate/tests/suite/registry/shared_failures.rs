@@ -223,6 +223,29 @@ async fn a_new_copy_is_ready_when_it_serves_or_is_owed_nothing() {
 }
 
 #[tokio::test(crate = "simulated")]
+async fn a_copy_that_waits_for_its_share_on_a_follower_costs_the_leader_no_read() {
+    let cluster = SimCluster::serving(3).await;
+    let leader = cluster.leader(SECOND).await.unwrap();
+    let follower = cluster.members().find(|id| *id != leader).unwrap();
+    let database = Arc::new(Database::default());
+    let first = database.set(&connect(&cluster), 1).serve_at("first").await.unwrap();
+    until("the first copy", async || first.is_ready()).await;
+    connect(&cluster).put_setting(&name("maintenance"), "1").await.unwrap();
+
+    let client =
+        cluster.program().connect_with(|it| it.endpoints = vec![cluster.endpoint(follower)]);
+    let spare = database.set(&client, 1).serve_at("spare").await.unwrap();
+    sleep(SECOND).await;
+    assert!(!spare.is_ready());
+    let recording = cluster.record();
+    until("the spare copy", async || spare.is_ready()).await;
+    client.get("linearizable").await.unwrap();
+
+    let calls = recording.finish(&[(leader, "leader"), (follower, "follower")], &["read-index"]);
+    assert_eq!(calls.matches("follower -> leader").count(), 1, "only the get needs one: {calls}");
+}
+
+#[tokio::test(crate = "simulated")]
 async fn a_stop_saves_all_shards_over_one_link_and_overlaps_saves_that_only_wait() {
     let cluster = SimCluster::serving(1).await;
     // The count, the milliseconds that a save waits and that it needs the link, and the longest stop in seconds.
