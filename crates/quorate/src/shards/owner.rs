@@ -240,7 +240,7 @@ impl<'a> Term<'a> {
     async fn register(&mut self) -> Result<(), Error> {
         let Owner { wanted, worker, address, .. } = self.owner;
         self.holder.register().await.map_err(|error| match error.reason() {
-            Some(Reason::AlreadyExists) => Error::Invalid(format!(
+            Some(Reason::AlreadyExists) if error.field() != "units" => Error::Invalid(format!(
                 "another live process serves {} at {address}, or as {worker}",
                 wanted.name
             )),

@@ -82,7 +82,8 @@ async fn a_second_copy_on_a_machine_serves_only_with_a_gpu_of_its_own() {
     let first = set("0").serve_at("10.0.0.7:1").await.unwrap();
     assert_eq!(owned(&first, 1).await[0].units("gpu"), ["0"]);
 
-    assert!(set("0").serve_at("10.0.0.7:2").await.is_err());
+    let refusal = set("0").serve_at("10.0.0.7:2").await.err().unwrap().to_string();
+    assert!(refusal.contains("gpu 0 of host 10.0.0.7 belongs to worker"), "{refusal}");
     let second = set("1").serve_at("10.0.0.7:3").await.unwrap();
     assert_eq!(owned(&second, 1).await[0].units("gpu"), ["1"]);
 }
