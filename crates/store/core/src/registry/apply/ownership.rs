@@ -86,6 +86,8 @@ pub(crate) fn assign(draft: &mut Draft<'_>, grants: &[Grant]) -> Result<Reply, R
     let mut needed: BTreeMap<&Name, Sums> = BTreeMap::new();
     let mut clearance = Clearance::of(draft.state());
     let mut picks = WorkerPicks::default();
+    // Most grants write a partition and its status.
+    draft.reserve(2 * grants.len());
 
     for Grant { partition: id, owner } in grants {
         let key = Key::partition(id);

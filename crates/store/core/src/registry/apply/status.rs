@@ -74,6 +74,7 @@ pub(crate) fn report(
     }
     session::require(draft, session)?;
 
+    draft.reserve(reports.len());
     let mut changed = 0;
     let mut failed_tasks = BTreeMap::<&Name, (Vec<&PartitionId>, &str)>::new();
     for (id, report) in reports {
