@@ -22,6 +22,11 @@ use crate::{
     streams::watch::{Watch, WatchOptions},
 };
 
+/// Within these bounds, the watch gets progress notices as often as the session sends keep-alives. More notices would be most of
+/// what an idle worker costs.
+const PROGRESS_INTERVAL_MIN: Duration = Duration::from_secs(1);
+const PROGRESS_INTERVAL_MAX: Duration = Duration::from_secs(3);
+
 /// The ownership state of a registered worker, for the lifetime of one session.
 pub(super) struct Incarnation {
     client: Client,
@@ -68,7 +73,7 @@ impl Incarnation {
         warms_up: bool,
         has_replicas: bool,
     ) -> Self {
-        let watch = watch(&client, &worker, kinds(has_replicas));
+        let watch = watch(&client, &worker, &session, kinds(has_replicas));
         let mut holdings = Holdings::new(worker.clone(), session.lease().clone());
         holdings.warms_up = warms_up;
         let releases = Releases::new(client.clone(), session.id());
@@ -195,7 +200,7 @@ impl Incarnation {
     }
 
     fn watch_again(&mut self, kinds: Vec<Kind>) {
-        self.watch = watch(&self.client, &self.worker, kinds);
+        self.watch = watch(&self.client, &self.worker, &self.session, kinds);
         self.holdings.reset_snapshot();
     }
 
@@ -260,8 +265,15 @@ fn kinds(has_replicas: bool) -> Vec<Kind> {
         .collect()
 }
 
-fn watch(client: &Client, worker: &Name, kinds: Vec<Kind>) -> Watch {
+fn watch(client: &Client, worker: &Name, session: &Session, kinds: Vec<Kind>) -> Watch {
     let filter = Filter { kinds, worker: Some(worker.clone()), ..Filter::default() };
     let start = Start::Snapshot;
-    client.watch(WatchOptions { start, filter, resync: true, ..WatchOptions::default() })
+    let progress_interval = (session.ttl() / 3).clamp(PROGRESS_INTERVAL_MIN, PROGRESS_INTERVAL_MAX);
+    client.watch(WatchOptions {
+        start,
+        filter,
+        resync: true,
+        progress_interval,
+        ..WatchOptions::default()
+    })
 }

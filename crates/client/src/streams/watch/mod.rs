@@ -59,10 +59,8 @@ use crate::{
 
 /// The server's default progress interval.
 const PROGRESS_INTERVAL_DEFAULT: Duration = Duration::from_secs(1);
-/// The minimum time without a message before a coordinator is abandoned.
-const SILENCE_MIN: Duration = Duration::from_secs(5);
-/// The number of missed progress notices after which a coordinator is abandoned.
-const SILENCE_INTERVALS: u32 = 4;
+/// A coordinator is abandoned when its progress notice is this late.
+const LATENESS_MAX: Duration = Duration::from_secs(4);
 
 /// How long a watch that never gives up reconnects before it logs the cause.
 const WARN_AFTER: Duration = Duration::from_secs(10);
@@ -439,7 +437,7 @@ impl Watch {
             Duration::ZERO => PROGRESS_INTERVAL_DEFAULT,
             interval => interval,
         };
-        SILENCE_MIN.max(interval.saturating_mul(SILENCE_INTERVALS))
+        interval.saturating_add(LATENESS_MAX)
     }
 }
 
