@@ -10,13 +10,12 @@
 //!
 //! Rarely used futures are boxed to keep the future of every call small.
 //!
-//! Invariant: when a call ends, its sequence number (serial) is marked finished and so is never
-//! applied later.
+//! Invariant: when a call ends, even by being dropped, its ticket says whether the write may still be applied.
 
 use std::{sync::Arc, time::Duration};
 
 use futures::{FutureExt as _, future::BoxFuture};
-use quorate_core::{Revision, store::mutation::InternalMutation};
+use quorate_core::{Revision, Serial, store::mutation::InternalMutation};
 use quorate_platform::log;
 use quorate_proto::{
     ConvertError, Reason,
@@ -143,12 +142,14 @@ impl<'a> Attempts<'a> {
             let pool = self.client.channels();
             let endpoint = pool.endpoint(connection.endpoint);
             let sent_at = Instant::now();
+            self.set_in_doubt(true);
             let result = self.attempt(&connection, exchange).await;
             if let Some(ticket) = &self.ticket {
                 ticket.keep_opened(self.client);
             }
             let error = match result {
                 Ok(header) => {
+                    self.set_in_doubt(false);
                     pool.served(&connection);
                     if self.effect == Effect::Write && self.only.is_none() {
                         leader::note_write(self.client.link(), connection.endpoint, header.term);
@@ -160,7 +161,9 @@ impl<'a> Attempts<'a> {
 
             self.failed_at(&connection, sent_at, &error);
             log::debug!(%endpoint, %error, "attempt failed");
-            match self.next(&error) {
+            let next = self.next(&error);
+            self.set_in_doubt(self.maybe_applied);
+            match next {
                 Next::Retry => {}
                 Next::RetryInNewSession => self.ticket = None,
                 Next::Fail(error) => return Err(error),
@@ -172,6 +175,12 @@ impl<'a> Attempts<'a> {
                 return Err(self.in_doubt(best_error));
             }
             earlier = Some(best_error);
+        }
+    }
+
+    fn set_in_doubt(&mut self, is_in_doubt: bool) {
+        if let Some(ticket) = &mut self.ticket {
+            ticket.is_in_doubt = is_in_doubt;
         }
     }
 
@@ -237,6 +246,10 @@ impl<'a> Attempts<'a> {
     }
 
     fn next(&mut self, error: &Error) -> Next {
+        if self.options.voids.is_some() && error.dedup_error().is_some() {
+            return Next::Fail(error.clone());
+        }
+
         let dedup_error = self.ticket.as_ref().and_then(|_| error.dedup_error());
         if let (Some(DedupError::SessionEnded), Some(ticket)) = (dedup_error, &self.ticket) {
             ticket.session_ended();
@@ -402,6 +415,11 @@ impl<'a> Attempts<'a> {
         if self.effect != Effect::Write {
             return None;
         }
+        if let Some((session, Serial(serial))) = self.options.voids {
+            let session = Some(session.into());
+            return Some(v1::WriteContext { session, serial, ..v1::WriteContext::default() });
+        }
+
         let audit = self.client.config().audit(self.options.reason.as_deref());
         let Some(ticket) = &self.ticket else { return audit };
         let v1::WriteContext { label, reason, .. } = audit.unwrap_or_default();

@@ -53,7 +53,7 @@ use std::{fmt, future::IntoFuture, sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
 use prost::Message;
-use quorate_core::Revision;
+use quorate_core::{Revision, Serial, SessionId};
 pub use quorate_proto::rpc::{self, Audited, Carried, Read, Rpc};
 use quorate_proto::{
     ConvertError,
@@ -141,6 +141,8 @@ struct Options {
     opening: Option<Arc<Opening>>,
     /// Whether a write may be applied more than once, and so needs no sequence number.
     is_idempotent: bool,
+    /// The sequence number of an abandoned write, which this call uses up.
+    voids: Option<(SessionId, Serial)>,
 }
 
 /// The constructors of unary calls. Each is named after its `Safety`.
@@ -284,6 +286,12 @@ impl<O: Operation, T: Send + 'static> Call<O, T> {
     /// Retries a write without a sequence number. The caller knows that a repeated or late attempt does no harm.
     pub(crate) fn idempotent(mut self) -> Self {
         self.options.is_idempotent = true;
+        self
+    }
+
+    /// Sends the call with the sequence number of an abandoned write.
+    pub(crate) fn voiding(mut self, session: SessionId, serial: Serial) -> Self {
+        self.options.voids = Some((session, serial));
         self
     }
 

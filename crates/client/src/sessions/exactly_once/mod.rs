@@ -9,9 +9,12 @@
 //! A client's first write opens the session itself, under a provisional id ([`Opening`]). Writes that begin before its response
 //! has named the session open it by the same id, and so join it.
 //!
-//! Invariants: a sequence number belongs to one call and is marked finished when that call ends, so
-//! an abandoned write is never applied after a later one. A session that has ended issues no more
-//! sequence numbers.
+//! A write is *abandoned* if its call ends without a known outcome. The next write acknowledges it, unless an earlier write is
+//! still in flight. In that case, the next write first *voids* it: it sends an empty transaction with the same sequence number,
+//! and the cluster applies only the first of the two that arrives.
+//!
+//! Invariants: an abandoned write is never applied after one that began later than its call ended. A session that has ended
+//! issues no more sequence numbers.
 
 mod serials;
 
@@ -23,10 +26,11 @@ use std::{
     time::Duration,
 };
 
+use futures::future::try_join_all;
 use parking_lot::Mutex;
 use quorate_core::{Serial, SessionId};
 use quorate_platform::log;
-use quorate_proto::v1;
+use quorate_proto::{rpc::store, v1};
 use tokio::{
     sync::Notify,
     time::{Instant, timeout_at},
@@ -38,7 +42,7 @@ use crate::{
     client::Client,
     cluster::level::any_status,
     config::Endpoint,
-    error::Error,
+    error::{DedupError, Error},
     sessions::session::{
         Lease, Link, OpenSession, Opening, SessionLoss, close, close_in_background, has_ended,
     },
@@ -69,6 +73,8 @@ struct DedupSession {
     lease: OnceLock<Arc<Lease>>,
     serials: Mutex<Serials>,
     window_advanced: Notify,
+    /// Held while voiding abandoned writes, so that concurrent writes do not repeat that.
+    voiding: tokio::sync::Mutex<()>,
 }
 
 /// A sequence number in use. Dropping the ticket marks it finished.
@@ -76,6 +82,8 @@ struct DedupSession {
 pub(crate) struct Ticket {
     dedup: Arc<DedupSession>,
     serial: Serial,
+    /// Whether an attempt may have been sent whose outcome is not known.
+    pub(crate) is_in_doubt: bool,
 }
 
 impl Writes {
@@ -83,19 +91,24 @@ impl Writes {
     /// known to have ended.
     ///
     /// # Errors
-    /// Fails if no session can be opened, or no sequence number is free, by the deadline. Nothing
-    /// was applied.
+    /// Fails if no session can be opened, an abandoned write cannot be voided, or no sequence number is free, by the deadline.
+    /// Nothing was applied.
     pub(crate) async fn begin(
         &self,
         client: &Client,
         via: Option<&Endpoint>,
         deadline: Instant,
     ) -> Result<Ticket, Error> {
+        let step = Step { client, via, deadline };
         loop {
             let dedup = match self.current() {
                 Some(dedup) => dedup,
-                None => Box::pin(self.open(Step { client, via, deadline })).await?,
+                None => Box::pin(self.open(step)).await?,
             };
+            let has_abandoned = !dedup.serials.lock().abandoned().is_empty();
+            if has_abandoned {
+                Box::pin(dedup.void_abandoned(step)).await?;
+            }
             if let Some(ticket) = DedupSession::begin(&dedup, deadline).await? {
                 return Ok(ticket);
             }
@@ -198,8 +211,8 @@ impl Step<'_> {
 
 impl DedupSession {
     fn new(first_id: SessionId, opening: Option<Arc<Opening>>) -> Arc<Self> {
-        let (lease, serials, window_advanced) = Default::default();
-        Arc::new(Self { first_id, opening, lease, serials, window_advanced })
+        let (lease, serials, window_advanced, voiding) = Default::default();
+        Arc::new(Self { first_id, opening, lease, serials, window_advanced, voiding })
     }
 
     /// Starts renewing the session, unless that has happened already.
@@ -227,10 +240,36 @@ impl DedupSession {
         Ok(true)
     }
 
+    /// Makes sure that no abandoned write is applied from now on.
+    async fn void_abandoned(&self, step: Step<'_>) -> Result<(), Error> {
+        let Some(lease) = self.lease.get() else { return Ok(()) };
+        let late = |_| Error::deadline_exceeded("timed out voiding an abandoned write");
+        let _voiding = timeout_at(step.deadline, self.voiding.lock()).await.map_err(late)?;
+
+        let abandoned = self.serials.lock().abandoned().clone();
+        let voids = abandoned.into_iter().map(|serial| self.void(step, lease.id(), serial));
+        try_join_all(voids).await.map(drop)
+    }
+
+    async fn void(&self, step: Step<'_>, session: SessionId, serial: Serial) -> Result<(), Error> {
+        let empty = store::Transaction(v1::TransactionRequest::default());
+        let call = Call::repeatable(step.client, empty).pipelined().voiding(session, serial);
+        // These two errors say that the number was used or acknowledged before, or that its session is over.
+        if let Err(error) = step.limit(call).await
+            && !matches!(error.dedup_error(), Some(DedupError::WrongSerial | DedupError::SessionEnded))
+        {
+            return Err(error.before_write());
+        }
+        self.serials.lock().settle(serial);
+        Ok(())
+    }
+
     /// Waits for a free sequence number. Returns `None` if the session has ended.
     async fn begin(dedup: &Arc<Self>, deadline: Instant) -> Result<Option<Ticket>, Error> {
-        let ticket =
-            || dedup.serials.lock().begin().map(|serial| Ticket { dedup: dedup.clone(), serial });
+        let ticket = || {
+            let serial = dedup.serials.lock().begin()?;
+            Some(Ticket { dedup: dedup.clone(), serial, is_in_doubt: false })
+        };
         let Some(lease) = dedup.lease.get() else { return Ok(ticket()) };
         loop {
             // Register before the checks, so that an advance after them is not missed.
@@ -289,7 +328,13 @@ impl Ticket {
 
 impl Drop for Ticket {
     fn drop(&mut self) {
-        if self.dedup.serials.lock().finish(self.serial) {
+        let mut serials = self.dedup.serials.lock();
+        if self.is_in_doubt {
+            serials.abandon(self.serial);
+        }
+        let has_advanced = serials.finish(self.serial);
+        drop(serials);
+        if has_advanced {
             self.dedup.window_advanced.notify_waiters();
         }
     }

@@ -8,7 +8,7 @@
 //! Invariants: no sequence number is issued twice; one in use is above `acknowledged`;
 //! `acknowledged` is monotonic.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use quorate_core::Serial;
 
@@ -23,6 +23,8 @@ pub(crate) struct Serials {
     /// Whether each sequence number issued after `acknowledged` is finished, in order. The first
     /// one never is.
     given: VecDeque<bool>,
+    /// The finished ones among them whose writes may still be applied.
+    abandoned: BTreeSet<Serial>,
 }
 
 impl Serials {
@@ -51,8 +53,24 @@ impl Serials {
         while self.given.front() == Some(&true) {
             self.given.pop_front();
             self.acknowledged += 1;
+            self.abandoned.remove(&Serial(self.acknowledged));
         }
         self.given.len() < before
+    }
+
+    /// Notes that a write in use will be finished without a known outcome.
+    pub(crate) fn abandon(&mut self, serial: Serial) {
+        self.abandoned.insert(serial);
+    }
+
+    /// Returns the abandoned sequence numbers that cannot be acknowledged, because an earlier one is in use.
+    pub(crate) fn abandoned(&self) -> &BTreeSet<Serial> {
+        &self.abandoned
+    }
+
+    /// Notes that an abandoned write has been applied or never will be.
+    pub(crate) fn settle(&mut self, serial: Serial) {
+        self.abandoned.remove(&serial);
     }
 
     /// Returns the highest sequence number up to which all are finished.
@@ -63,8 +81,6 @@ impl Serials {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use proptest::{collection::vec, prelude::*};
 
     use super::*;

@@ -164,3 +164,38 @@ async fn a_first_write_that_is_retried_after_its_session_has_expired_is_not_appl
     client.put("counter", "second").await.unwrap();
     assert_eq!(applied(&operator).await, 2);
 }
+
+#[tokio::test(crate = "simulated")]
+async fn a_cancelled_write_is_not_applied_after_the_next_one_while_an_earlier_one_is_in_flight() {
+    // The cancelled write either arrives after the next one, or has been applied when it is cancelled.
+    for is_request_delayed in [true, false] {
+        let cluster = SimCluster::serving(3).await;
+        let program = cluster.program();
+        let client = program.client();
+        let members: Vec<_> = cluster.members().collect();
+        let via = |id| {
+            let mut endpoints = client.endpoints().iter();
+            endpoints.find(|it| it.to_string().ends_with(&cluster.endpoint(id))).unwrap()
+        };
+        let (slow, quick) = (via(members[0]), via(members[1]));
+        client.put("k", "first").via(slow).await.unwrap();
+
+        match is_request_delayed {
+            true => cluster.network().cut_one_way(program.id(), members[0]),
+            false => cluster.network().cut_one_way(members[0], program.id()),
+        }
+        let earlier = tokio::spawn(client.put("other", "").via(slow).into_future());
+        sleep(Duration::from_millis(10)).await;
+        let cancelled = client.put("k", "cancelled").via(slow).into_future();
+        tokio::time::timeout(Duration::from_millis(50), cancelled).await.unwrap_err();
+        client.put("k", "last").via(quick).await.unwrap();
+        assert!(!earlier.is_finished(), "the last write has not waited for the earlier one");
+
+        cluster.network().heal();
+        earlier.await.unwrap().unwrap();
+        sleep(Duration::from_secs(1)).await;
+        let found = client.get("k").await.unwrap().value.unwrap();
+        assert_eq!(found.value, Record::Entry(bytes::Bytes::from("last").into()));
+        assert_eq!(found.version, if is_request_delayed { 2 } else { 3 });
+    }
+}
