@@ -256,7 +256,10 @@ impl DedupSession {
         let call = Call::repeatable(step.client, empty).pipelined().voiding(session, serial);
         // These two errors say that the number was used or acknowledged before, or that its session is over.
         if let Err(error) = step.limit(call).await
-            && !matches!(error.dedup_error(), Some(DedupError::WrongSerial | DedupError::SessionEnded))
+            && !matches!(
+                error.dedup_error(),
+                Some(DedupError::WrongSerial | DedupError::SessionEnded)
+            )
         {
             return Err(error.before_write());
         }

@@ -87,9 +87,9 @@ settings! {
     balance_moved_load_ppm_max: Number = 90_000, 1..=1_000_000;
     /// Maximum share of a fleet's partitions that the balancer may be moving at the same time to even out load or reduce traffic, in parts per million.
     balance_moved_ppm_max: Number = 50_000, 1..=1_000_000;
-    /// Maximum total size of the changes that one request makes, in bytes. Both the old and the new values count.
+    /// Maximum total size of the changes that one request makes, in bytes. Both the old and the new values count. It does not limit deletes through etcd's API.
     command_bytes_max: Bytes = 64 * MIB, KIB..=128 * MIB;
-    /// Maximum number of records that one request may change.
+    /// Maximum number of records that one request may change. It does not limit deletes through etcd's API.
     command_changes_max: Number = 250_000, 1..=1_000_000;
     /// Maximum number of retries in a row before a connection counts as failed. A network can override this with attempts_max.
     connection_attempts_max: Number = 10, 1..=1_000;
@@ -139,7 +139,7 @@ settings! {
     health_waiting_ms_max: Millis = 300_000, 0..=30 * 24 * 3_600_000;
     /// Maximum age of the changes in the history, in milliseconds. Watches can start anywhere in the history.
     history_age_ms_max: Millis = 3_600_000, 1..=30 * 24 * 3_600_000;
-    /// Maximum size of the changes in the history, in bytes. The newest revision is always kept.
+    /// Maximum size of the changes in the history, in bytes. The default is smaller if a voter has less than 2 GiB of memory. The newest revision is kept, unless it is a very large delete through etcd's API.
     history_bytes_max: Bytes = 64 * MIB, 0..=16 * 1024 * MIB;
     /// Whether the leader removes workers that have been down for janitor_worker_down_ms: 1 yes, 0 no.
     janitor_enabled: Switch = 1, 0..=1;
@@ -147,7 +147,7 @@ settings! {
     janitor_interval_ms: Millis = 60_000, 100..=24 * 3_600_000;
     /// A worker is removed after it has been down for this time, in milliseconds. If the value is 0, workers are never removed for being down too long.
     janitor_worker_down_ms: Millis = 24 * 3_600_000, 0..=365 * 24 * 3_600_000;
-    /// Maximum size of a key, in bytes.
+    /// Maximum size of a key, in bytes. It does not apply to etcd's API.
     key_bytes_max: Bytes = 4 * KIB, 1..=64 * KIB;
     /// How often the loads that workers report are written to the replicated state, in milliseconds.
     load_report_interval_ms: Millis = 5_000, 10..=3_600_000;
@@ -187,11 +187,11 @@ settings! {
     scale_up_period_ms: Millis = 15_000, 1..=24 * 3_600_000;
     /// Maximum total size of the records that are changed or deleted when one session ends, in bytes. This limits how much a session may hold.
     session_record_bytes_max: Bytes = 32 * MIB, KIB..=64 * MIB;
-    /// Maximum total number of keys, workers, partitions and allocations that one session may hold.
+    /// Maximum total number of keys, workers, partitions and allocations that one session may hold. It does not apply to etcd's API.
     session_records_max: Number = 10_000, 1..=100_000;
     /// Maximum total size of the responses that the cluster keeps for one session in order to answer retried writes, in bytes.
     session_reply_bytes_max: Bytes = 32 * MIB, KIB..=256 * MIB;
-    /// Maximum TTL of a session, in milliseconds.
+    /// Maximum TTL of a session, in milliseconds. It does not apply to etcd's API.
     session_ttl_ms_max: Millis = 3_600_000, 1_000..=30 * 24 * 3_600_000;
     /// Minimum TTL of a session, in milliseconds.
     session_ttl_ms_min: Millis = 1_000, 10..=3_600_000;
@@ -211,9 +211,9 @@ settings! {
     split_processes_above: Number = 0, 0..=1_000_000;
     /// Maximum number of operations and conditions in one transaction, counting both branches.
     transaction_operations_max: Number = 1_024, 1..=65_536;
-    /// Maximum number of records that one transaction may read, test or delete.
+    /// Maximum number of records that one transaction may read, test or delete. It does not limit deletes through etcd's API.
     transaction_reads_max: Number = 100_000, 1..=10_000_000;
-    /// Maximum size of the value of a key, in bytes.
+    /// Maximum size of the value of a key, in bytes. It does not apply to etcd's API.
     value_bytes_max: Bytes = MIB, 1..=16 * MIB;
     /// Maximum number of partitions that one worker may own.
     worker_partitions_max: Number = 10_000, 1..=100_000;
