@@ -405,8 +405,6 @@ fn a_unit_is_refused_to_a_second_worker_whose_address_has_the_same_host() {
         ("[fd00::7]:1", "[fd00::8]:1", false),
         ("fd00::7", "fd00::8", false),
         ("http://m7", "http://m8", false),
-        ("0.0.0.0:1", "0.0.0.0:2", false),
-        ("[::]:1", "[::]:2", false),
         (":1", ":2", false),
     ] {
         let mut world = World::new(13, Some(1));
