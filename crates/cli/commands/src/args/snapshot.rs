@@ -106,9 +106,9 @@ the old data moves to the subdirectory removed-N, and other files stay. Run the 
 that the coordinator runs as, then start the coordinator as usual.
 
 Stop all coordinators of the former cluster first. The command refuses to run if any that still run
-have a quorum or newer data. A restored coordinator stops if it starts and finds that they have a
-quorum. If only one coordinator of a cluster has lost its disk, you need no backup, because it can
-rejoin the cluster.
+have a quorum or newer data. If the restored cluster has not served yet and finds that they have a
+quorum, its coordinators normally stop, unless you restored with --force. If only one coordinator of
+a cluster has lost its disk, you need no backup, because it can rejoin the cluster.
 
 With seeds, restore one coordinator only, and start it. For each of the others, run
 `quorate member rejoin --config FILE`, which sets its data aside, and then start it. An embedded
