@@ -228,12 +228,13 @@ impl Sidecar<'_> {
         }
     }
 
-    /// Returns whether the program is able to serve. It is not while its set does not exist.
+    /// Returns whether the program is able to serve. It is not before it is registered, nor while its set does not exist.
     fn is_ready(&self) -> bool {
         let definition = self.definition.as_ref().map(DefinitionWatch::current);
         let lacks_set =
             matches!((&self.mode, definition), (Mode::Set { .. }, Some(Definition::Missing)));
-        !lacks_set && self.worker.as_ref().is_some_and(|worker| worker.holder.lifecycle.is_ready())
+        let holder = self.worker.as_ref().map(|worker| &worker.holder);
+        !lacks_set && holder.is_some_and(|it| it.session().is_some() && it.lifecycle.is_ready())
     }
 
     /// Ends the program and leaves the cluster.

@@ -1,6 +1,7 @@
 //! Units, loads and peers of a set, and networks that take their resources from a pool.
 
 use quorate_testkit::internal::until_blocking;
+use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use super::{operate, rig::Scripted};
@@ -125,4 +126,20 @@ fn a_partition_of_a_network_is_gained_only_with_its_grant() {
 
     worker.reply("load", json!({"partition": "n/0", "load": 80}));
     assert_eq!(worker.receives("error")["message"], "`load` must be from 0 to 1");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_program_whose_unit_is_taken_is_not_ready_until_the_other_worker_has_gone() {
+    let cluster = Cluster::start();
+    let flags = "s --named --resources gpu=[7] --ttl 90s --pong-timeout 10s";
+    let first = Scripted::start(&cluster, &format!("{flags} --name first"));
+    until_blocking("the first is ready", || first.ping()["ready"] == true);
+
+    let second = Scripted::start(&cluster, &format!("{flags} --name second"));
+    second.ping();
+    assert_eq!(second.ping()["ready"], false);
+
+    first.sidecar.signal(Signal::TERM);
+    until_blocking("the second is ready", || second.ping()["ready"] == true);
 }
