@@ -25,8 +25,8 @@ use crate::overload::{
 const QUEUE_COST_MAX: u64 = 64 * WORK_MAX;
 /// The cost of the bulk commands in the log. Every other write waits until those are applied, which takes a few milliseconds.
 const BULK_WINDOW: u64 = WORK_MAX / 8;
-/// A bulk entry may wait this long for a CPU without slowing its lane down. That is about one time slice of another thread.
-const CPU_WAIT_TOLERATED: Duration = Duration::from_millis(3);
+/// A bulk entry may wait this long for a CPU without slowing its lane down. That is two or three time slices of other threads.
+const CPU_WAIT_TOLERATED: Duration = Duration::from_millis(10);
 /// The pause after a bulk entry is this multiple of its further wait.
 const PAUSE_PER_CPU_WAIT: u32 = 4;
 /// Bounds that pause, so that failovers go on however busy other programs keep the machine.
@@ -258,7 +258,7 @@ mod tests {
     fn only_the_bulk_lane_pauses_and_only_briefly_when_the_cpus_are_busy() {
         let pause_ms =
             |class, wait_ms| pause_after(class, Duration::from_millis(wait_ms)).as_millis();
-        let waits_ms = [0, 3, 8, 3_600_000];
+        let waits_ms = [0, 10, 15, 3_600_000];
         assert_eq!(waits_ms.map(|wait_ms| pause_ms(Class::Bulk, wait_ms)), [0, 0, 20, 50]);
         for class in [Class::Control, Class::Light, Class::Heavy] {
             assert_eq!(waits_ms.map(|wait_ms| pause_ms(class, wait_ms)), [0; 4]);
