@@ -47,8 +47,8 @@ const CALL_MAX: Duration = Duration::from_secs(20);
 
 type Change = Box<dyn Fn(&mut Config) + Send + Sync>;
 
-/// A cluster of real coordinators in this process, with fault injection. To test shards or an embedded
-/// service, use [`TestService`]: this cluster balances only every 10 s, and never splits partitions.
+/// A cluster of real coordinators in this process, with fault injection. To test a service that embeds its
+/// coordinators, use [`TestService`].
 ///
 /// ```
 /// use quorate_testkit::TestCluster;

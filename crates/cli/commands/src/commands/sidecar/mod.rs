@@ -253,11 +253,12 @@ impl Sidecar<'_> {
             worker.take().into_iter().for_each(|it| it.holder.abandon());
         }
         let failure = conflict.or(worker.as_mut().and_then(|it| it.loss.take()));
+        let outcome = failure.map_or(Ok(ExitCode::SUCCESS), |it| Err(Failure::rejected(it).into()));
         let exit = async {
             match end? {
                 End::Exited(how) => {
                     log::warn!(status = ?how, "the program exited");
-                    return Ok(how.exit_code());
+                    return if has_failed { Ok(how.exit_code()) } else { outcome };
                 }
                 End::Overdue(failure) => bail!(failure),
                 End::HandedOff => {}
@@ -265,7 +266,7 @@ impl Sidecar<'_> {
             tokio::select! {
                 ended = program.terminate(args.step_timeout()) => {
                     ended?;
-                    failure.map_or(Ok(ExitCode::SUCCESS), |it| Err(Failure::rejected(it).into()))
+                    outcome
                 }
                 signal = stop.requested() => {
                     program.end(Signal::KILL, args.ttl).await;

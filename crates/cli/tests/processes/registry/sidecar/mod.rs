@@ -240,6 +240,25 @@ fn state_that_cannot_be_saved_is_kept_in_a_drain_and_reported_as_lost_in_a_stop(
 
 #[test]
 #[ignore = "slow"]
+fn lost_state_is_a_failure_even_if_the_program_exits_with_success() {
+    let cluster = Cluster::start();
+    let script = r#"while read -r line; do case $line in
+        *'"start"'*) echo '{"type":"started","address":"127.0.0.1:1"}' ;;
+        *'"ping"'*) echo '{"type":"pong"}' ;;
+        *'"gained"'*) touch gained ;;
+        *'"leaving"'*) failed='"failed","error":"disk full"'; echo "${line/\"leaving\"/$failed}" ;;
+        *'"lost"'*) exit 0 ;;
+    esac; done"#;
+    let mut sidecar = Sidecar::start(&cluster, "s --shards 1 --handoff-timeout 3s", script);
+    until_blocking("the shard is gained", || sidecar.file("gained").exists());
+
+    sidecar.signal(Signal::TERM);
+    sidecar.exits(1, "the state of s/0 is lost: save failed: disk full");
+    assert!(sidecar.log().contains("the program exited"));
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_program_that_never_releases_is_dead_before_the_next_grant() {
     let cluster = Cluster::start();
     let (mut a, b) = owner_and_standby(&cluster, "--handoff-timeout 1s");
