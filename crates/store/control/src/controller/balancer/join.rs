@@ -162,6 +162,8 @@ impl Shares {
             let clusters: Vec<_> = views.iter().map(|(_, it)| FleetViews::cluster(it)).collect();
             let mut gate = Gate::of_views(&clusters, state, now_ms);
             moves.retain(|planned| gate.accepts(planned));
+            // Each owner then learns of its moves in one message, and releases the partitions in one write.
+            moves.sort_by(|a, b| a.from.cmp(&b.from));
         }
 
         // A command may be refused, so its scope is planned again.

@@ -187,5 +187,9 @@ pub(crate) fn between(
         ))
     };
     let given = cache.of(draft, from);
-    given.into_iter().filter_map(rank).min().map(|(.., partition)| partition)
+    // Interchangeable shards rank alike, and the lowest number wins.
+    let runs = given.chunk_by(|a, b| usage.view.are_interchangeable(*a, *b));
+    let best = runs.filter_map(|run| rank(*run.iter().min()?)).min();
+    debug_assert_eq!(best, given.iter().copied().filter_map(rank).min());
+    best.map(|(.., partition)| partition)
 }

@@ -113,25 +113,7 @@ pub fn grant_within<'a>(
 /// Placement deals shards to the workers in turn. A command for one worker would then change a different node of the state's tree
 /// for each of its shards. No worker's load or number of shards changes, because only equal shards without a past take part.
 fn assign_in_ranges(view: &ClusterView, placed: &mut [(u32, u32)]) {
-    let spec = |partition: u32| &view.partitions[partition as usize];
-    let is_plain = |partition: u32| {
-        view.is_of_hashed_set(partition)
-            && spec(partition).wish.is_none()
-            && spec(partition).observed_ppm.is_none()
-            && !view.ties.of.contains_key(&partition)
-    };
-    let are_equal = |&(a, _): &(u32, u32), &(b, _): &(u32, u32)| {
-        is_plain(a)
-            && is_plain(b)
-            && spec(a).id.network == spec(b).id.network
-            && spec(a).demand == spec(b).demand
-            && spec(a).requires == spec(b).requires
-    };
-
-    // An edge of a single shard can bar that one from a worker.
-    if !view.ties.avoided.blame.is_empty() || !view.ties.reserved.is_empty() {
-        return;
-    }
+    let are_equal = |a: &(u32, u32), b: &(u32, u32)| view.are_interchangeable(a.0, b.0);
     for run in placed.chunk_by_mut(are_equal).filter(|run| run.len() >= RANGES_PARTITIONS_MIN) {
         let mut workers: Vec<u32> = run.iter().map(|(_, worker)| *worker).collect();
         workers.sort_unstable();

@@ -43,6 +43,29 @@ impl ClusterView {
         self.is_of_set(partition) && self.implied.as_ref().is_some_and(|it| !it.is_named(set))
     }
 
+    /// Returns whether two partitions are equal shards of one hashed set, without a past. No rule of placement tells them apart.
+    pub(crate) fn are_interchangeable(&self, a: u32, b: u32) -> bool {
+        let is_plain = |partition: u32| {
+            let spec = &self.partitions[partition as usize];
+            spec.wish.is_none()
+                && spec.observed_ppm.is_none()
+                && !spec.is_waiting
+                && !spec.is_deleted
+                && !self.ties.of.contains_key(&partition)
+        };
+        let (one, other) = (&self.partitions[a as usize], &self.partitions[b as usize]);
+
+        // An edge of a single shard can bar that one from a worker, and a worker can be reserved for one.
+        self.ties.avoided.blame.is_empty()
+            && self.ties.reserved.is_empty()
+            && self.is_of_hashed_set(a)
+            && is_plain(a)
+            && is_plain(b)
+            && one.id.network == other.id.network
+            && one.demand == other.demand
+            && one.requires == other.requires
+    }
+
     /// Counts the partitions of a set or network.
     #[must_use]
     pub fn count_in(&self, network: &Name) -> usize {
