@@ -38,7 +38,7 @@ impl ClusterView {
     }
 
     /// Returns whether a partition belongs to a hashed set that is a record.
-    pub(crate) fn is_of_hashed_set(&self, partition: u32) -> bool {
+    fn is_of_hashed_set(&self, partition: u32) -> bool {
         let set = &self.partitions[partition as usize].id.network;
         self.is_of_set(partition) && self.implied.as_ref().is_some_and(|it| !it.is_named(set))
     }

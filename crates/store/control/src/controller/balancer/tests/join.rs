@@ -1,7 +1,9 @@
 //! Workers that join get their share promptly, with few moves and without churn.
 
+use std::collections::BTreeSet;
+
 use quorate_core::{
-    Command, Connection, Resources, SetCommand,
+    Command, Connection, Partition, PartitionState, RecordValue as _, Resources, SetCommand,
     fixtures::{chain, name, resources},
     internal::shard_set::SETS_LABEL,
     registry::plan::Basis,
@@ -54,6 +56,32 @@ fn joiners_get_exactly_their_share() {
     assert_eq!(cluster.run(1_200), 20);
     assert_eq!(cluster.counts("carts"), [11, 11, 11, 11, 10, 10]);
     assert_eq!(cluster.run(LONG_MS), 0);
+}
+
+#[test]
+fn an_owner_is_asked_for_all_that_it_gives_to_joiners_at_once() {
+    let mut cluster = Simulation::new([]);
+    let options = Default::default();
+    let create = SetCommand::Create { name: name("carts"), count: Some(1_250), options };
+    cluster.apply(Command::Set(create));
+    let labels = [("shards:carts", "1250"), SETS_LABEL];
+    cluster.labels = labels.map(|(label, value)| (label.to_owned(), value.to_owned())).into();
+    (0..5).for_each(|number| cluster.start(&format!("carts-a{number}")));
+    cluster.run(1_500);
+
+    let joined = cluster.state.revision();
+    (0..5).for_each(|number| cluster.start(&format!("carts-b{number}")));
+    assert_eq!(cluster.run(1_500), 625, "more than two commands have room for");
+
+    let mut requests = BTreeSet::new();
+    for event in cluster.state.history().from(joined) {
+        let records = event.changes.iter().filter_map(|change| change.current.as_deref());
+        let partitions = records.filter_map(|record| Partition::of(&record.value));
+        for asked in partitions.filter(|it| it.state == PartitionState::Releasing) {
+            requests.insert((asked.owner.clone().unwrap().worker, event.revision));
+        }
+    }
+    assert_eq!(requests.len(), 5, "{requests:?}");
 }
 
 #[test]
