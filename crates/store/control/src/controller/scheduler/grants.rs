@@ -33,6 +33,8 @@ use crate::controller::{
 
 /// Maximum number of grants in one pass. Changes in other scopes wait for these, which takes a fraction of a second.
 pub(super) const PASS_GRANTS_MAX: usize = 4_000;
+/// Maximum number of workers in one of several commands. Each gets a message and sends a report, and clients wait behind those.
+pub(super) const WORKERS_MAX: usize = 16;
 
 /// Incremental index of unassigned partitions and the workers that could own them.
 #[derive(Debug)]
@@ -359,6 +361,25 @@ impl Ledger {
         self.waiting.entry(id.network.clone()).or_default().insert(id.clone(), wish);
         Some(id)
     }
+}
+
+/// Divides the grants of a pass into commands of at most `size`. If they all fit into one, nothing is worth a second fsync.
+pub(super) fn batches<'a>(state: &State, grants: &'a [Grant], size: usize) -> Vec<&'a [Grant]> {
+    if grants.len() <= size {
+        return grants.chunks(size).collect();
+    }
+
+    let (mut batches, mut rest) = (Vec::new(), grants);
+    while !rest.is_empty() {
+        // Only the grants of sets are ordered by worker.
+        let is_of_set = |grant: &Grant| state.get(&Key::set(&grant.partition.network)).is_some();
+        let is_same_run = |a: &Grant, b: &Grant| a.owner.worker == b.owner.worker || !is_of_set(b);
+        let runs = rest[..size.min(rest.len())].chunk_by(is_same_run);
+        let (batch, later) = rest.split_at(runs.take(WORKERS_MAX).map(<[Grant]>::len).sum());
+        batches.push(batch);
+        rest = later;
+    }
+    batches
 }
 
 fn owner(partition: Option<&Partition>) -> Option<&Name> {

@@ -138,8 +138,8 @@ impl Controller for Scheduler {
             tally: ActionCount::Changes("granted"),
         };
         let grants = ledger.grants(state, now.unix_ms);
-        let mut acts: Vec<_> =
-            grants.chunks(self.grants.size(state.settings(), 1)).map(grant).collect();
+        let batches = grants::batches(state, &grants, self.grants.size(state.settings(), 1));
+        let mut acts: Vec<_> = batches.into_iter().map(grant).collect();
 
         if self.deadlines_ms.take_if(is_due).is_some() && deadlines::exist(state) {
             let led_ms = now.elapsed_ms - self.leads_since_ms.unwrap_or(now.elapsed_ms);

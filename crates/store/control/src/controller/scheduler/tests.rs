@@ -12,7 +12,7 @@ use quorate_core::{
 };
 use quorate_replica::store::Overdue;
 
-use super::grants::{Ledger, PASS_GRANTS_MAX};
+use super::grants::{Ledger, PASS_GRANTS_MAX, WORKERS_MAX, batches};
 
 fn run(state: &mut State, command: &Command) -> Option<Reply> {
     let applied = apply(state, Stamp { time_ms: 1, term: Term(1) }, command);
@@ -371,6 +371,30 @@ fn a_small_set_does_not_wait_until_a_large_one_has_its_owners() {
     let mut owned: Vec<_> = owners(&state).into_values().collect();
     owned.sort_unstable();
     assert_eq!(owned, [5, 5, large / 2, large / 2]);
+}
+
+#[test]
+fn one_of_several_commands_wakes_few_workers_of_a_set() {
+    let mut state = empty_state();
+    accept(&mut state, &Command::RaiseLevel { to: quorate_core::Level::NEWEST });
+    served_set(&mut state, "set", 1);
+    let session = open(&mut state);
+    let sizes = |network: &str, workers: usize, each: usize| -> Vec<usize> {
+        let grant = |number: usize| Grant {
+            partition: PartitionId::new(name(network), u32::try_from(number).unwrap()),
+            owner: Owner { worker: name(&format!("w{}", number / each)), session },
+        };
+        let grants: Vec<Grant> = (0..workers * each).map(grant).collect();
+        let batches = batches(&state, &grants, 250);
+        assert_eq!(batches.concat(), grants);
+        batches.iter().map(|batch| batch.len()).collect()
+    };
+
+    assert_eq!(sizes("set", 0, 1), [0; 0]);
+    assert_eq!(sizes("set", 100, 2), [200], "a small failover takes one fsync");
+    assert_eq!(sizes("set", 2 * WORKERS_MAX + 1, 10), [10 * WORKERS_MAX, 10 * WORKERS_MAX, 10]);
+    assert_eq!(sizes("set", 2, 300), [250, 250, 100]);
+    assert_eq!(sizes("net", 300, 1), [250, 50]);
 }
 
 #[test]
